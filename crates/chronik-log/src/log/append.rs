@@ -396,8 +396,10 @@ impl PartitionLog {
         let failed = |e| FileError::new("write", &path, e);
         let file = disk.open(&path, OpenMode::CreateOrOpen).map_err(failed)?;
         let text = format!("version: 0\ntopic_id: {}\n", self.key.topic_id);
-        file.set_len(0).map_err(failed)?;
+        // A recovery finds the file, and a full disk might not give its block back after a truncation.
+        let len = text.len() as u64;
         file.write_at(&[Bytes::from(text)], 0).map_err(failed)?;
+        file.set_len(len).map_err(failed)?;
         state.directory.is_made = true;
         state.directory.names_dirty = true;
         Ok(())

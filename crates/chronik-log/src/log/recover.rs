@@ -38,6 +38,9 @@ use crate::producers::Producers;
 /// With the default `index.interval.bytes`, a segment above this size is expected to have an offset index entry.
 const INDEXED_BYTES_MIN: u64 = 4096;
 
+/// With less free space, recovery frees no block that it needs again.
+const NEARLY_FULL_BYTES: u64 = 4 << 20;
+
 /// Whether a name has the form of a partition directory's name.
 pub(crate) fn is_partition_dir(name: &str) -> bool {
     name.rsplit_once('-')
@@ -134,6 +137,8 @@ pub(crate) struct RecoveryPlan {
     /// The offset at which the synced records ended. It is set only when the log is salvaged from its own files. A
     /// checksum mismatch below this offset is treated as a corrupt range, rather than as the end of the log.
     salvaged_from: Option<Offset>,
+    /// Whether the journal has a truncation or a reset, so that the files may have other bytes than the appends.
+    has_removal: bool,
 }
 
 impl RecoveryPlan {
@@ -156,6 +161,7 @@ impl RecoveryPlan {
             appends: Vec::new(),
             epochs: Vec::new(),
             salvaged_from: None,
+            has_removal: false,
             state,
         };
         for operation in traced.operations.values() {
@@ -165,6 +171,10 @@ impl RecoveryPlan {
     }
 
     fn play(&mut self, operation: Operation) {
+        self.has_removal |= matches!(
+            operation,
+            Operation::Truncate { .. } | Operation::Reset { .. }
+        );
         match operation {
             Operation::Append {
                 base_offset,
@@ -231,6 +241,18 @@ impl RecoveryPlan {
     }
 }
 
+/// What recovery does with the bytes behind the recovery point.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unsynced {
+    /// They are truncated, and written again from the journal.
+    Cut,
+    /// The replay writes the same bytes over them. On a full disk, a truncation would free blocks that the replay may
+    /// not get back: XFS needs more to allocate them again, and another program may take them.
+    Overwritten,
+    /// They are scanned and kept.
+    Kept,
+}
+
 /// Why a log could not be recovered.
 pub(crate) enum Failed {
     /// The node cannot start.
@@ -278,7 +300,14 @@ impl PartitionLog {
         let advanced = log.advance_past_compaction(found, now)?;
         let found = advanced.as_ref().unwrap_or(found);
         let keeps_tail = log.keeps_tail(found)?;
-        log.open_files(&mut state, found, keeps_tail, now)?;
+        let unsynced = if keeps_tail {
+            Unsynced::Kept
+        } else if advanced.is_none() && log.overwrites_tail(found) {
+            Unsynced::Overwritten
+        } else {
+            Unsynced::Cut
+        };
+        log.open_files(&mut state, found, unsynced, now)?;
         if !found.empty && state.directory.is_own {
             log.load_gaps(&mut state, found.log_start, now)?;
             state.date_stand_in();
@@ -324,6 +353,16 @@ impl PartitionLog {
         for append in &found.appends {
             if found.salvaged_from.is_none() || append.base_offset == state.log_end {
                 log.redo(&mut state, append, fetch, keep, now)?;
+            }
+        }
+        if unsynced == Unsynced::Overwritten {
+            let first = found.state.recovery_point.segment.unwrap_or(found.cut);
+            if let Some(segment) = state
+                .segments
+                .iter_mut()
+                .find(|segment| segment.base == first)
+            {
+                segment.drop_leftover(&log.shared)?;
             }
         }
         // Assign an epoch only if it is newer than the latest known epoch. An older epoch is already known from the
@@ -443,6 +482,22 @@ impl PartitionLog {
         Ok(matches!(self.dir_owner()?, DirOwner::Own))
     }
 
+    /// See [`Unsynced::Overwritten`].
+    fn overwrites_tail(&self, found: &RecoveryPlan) -> bool {
+        let shared = &*self.shared;
+        !found.has_removal
+            && found.salvaged_from.is_none()
+            && found
+                .appends
+                .first()
+                .is_some_and(|append| append.base_offset == found.cut)
+            && shared
+                .env
+                .disk
+                .space(&shared.layout.root)
+                .is_ok_and(|space| space.total > 0 && space.available < NEARLY_FULL_BYTES)
+    }
+
     /// Opens a segment that was never synced. Its bytes are verified later, and its indexes are rebuilt.
     fn open_untrusted(&self, base: Offset, now: Timestamp) -> Result<Segment, FileError> {
         let disk = &*self.shared.env.disk;
@@ -457,7 +512,7 @@ impl PartitionLog {
         &self,
         mut segment: Segment,
         found: &RecoveryPlan,
-        keeps_tail: bool,
+        unsynced: Unsynced,
     ) -> Result<Segment, Failed> {
         let shared = &*self.shared;
         let point = found.state.recovery_point;
@@ -479,7 +534,7 @@ impl PartitionLog {
         segment
             .times
             .retain_checked(disk, |entry| i64::from(entry.relative) < end)?;
-        if keeps_tail {
+        if unsynced != Unsynced::Cut {
             segment.size = size;
         } else if size < segment.size {
             // Assume that the tail was sent by a zero-copy read, so that the truncation protects the tail's pages.

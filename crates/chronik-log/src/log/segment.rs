@@ -338,6 +338,16 @@ impl Segment {
         self.regions_end = self.size;
     }
 
+    /// Truncates what the file has beyond the segment, after a recovery has overwritten it. Sockets of the previous
+    /// process may still be sending its pages.
+    pub(super) fn drop_leftover(&mut self, shared: &Shared) -> Result<(), FileError> {
+        let file = self.file_to_write(shared)?;
+        self.assume_sent_zero_copy();
+        self.written_back = self.written_back.min(self.size);
+        file.truncate_preserving_sent(self.size)
+            .map_err(|e| FileError::new("truncate", &self.path, e))
+    }
+
     /// Truncates the file and everything derived from it to `size`. The caller must then update the greatest timestamp.
     pub(super) fn cut(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;

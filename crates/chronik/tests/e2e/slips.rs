@@ -210,14 +210,29 @@ async fn a_late_commit_on_an_old_connection_does_not_end_the_next_transaction() 
 #[test]
 fn a_quiet_node_starts_on_a_full_xfs_volume_after_a_crash() {
     let test = "a start on a full XFS volume";
-    let Some(disk) = Filesystem::xfs(test, 400 * MIB).filter(|_| kcat::is_installed(test)) else {
+    let Some(disk) = Filesystem::xfs(test, 400 * MIB) else {
         return;
     };
-    let node = Node::start(&disk.data());
+    let mut node = Node::start(&disk.data());
     node.run("topic create t --partitions 20", "");
-    kcat::produce(&node.kafka, "t", 0..2_000, 100);
-    node.kill();
-    disk.fill_completely();
-    let node = Node::start(&disk.data());
-    kcat::assert_holds(&node.kafka, "t", 0..2_000);
+    let lines: Vec<_> = (0..200)
+        .map(|number| format!("{number}:{number}\n"))
+        .collect();
+    // The second round continues segments that have a recovery point.
+    for round in 1..=2 {
+        node.run("produce t -K :", &lines.concat());
+        node.kill();
+        for _ in 0..2 {
+            rustix::fs::syncfs(std::fs::File::open(disk.data()).unwrap()).unwrap();
+            disk.fill_completely();
+        }
+        node = Node::start(&disk.data());
+        assert_eq!(
+            node.run("consume t --from-beginning", "").lines().count(),
+            round * 200
+        );
+        disk.free();
+        assert_eq!(node.terminate(), Some(0));
+        node = Node::start(&disk.data());
+    }
 }

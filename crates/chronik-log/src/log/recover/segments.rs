@@ -5,7 +5,7 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::map_in_parallel;
 use chronik_types::{Durability, Offset, Timestamp};
 
-use super::{Failed, Loss, RecoveryPlan};
+use super::{Failed, Loss, RecoveryPlan, Unsynced};
 use crate::error::{FileError, tolerate_failed_deletion, unless_out_of_space};
 use crate::log::append::DirOwner;
 use crate::log::segment::{Segment, file_name};
@@ -17,7 +17,7 @@ impl PartitionLog {
         &self,
         state: &mut State,
         found: &RecoveryPlan,
-        keeps_tail: bool,
+        unsynced: Unsynced,
         now: Timestamp,
     ) -> Result<(), Failed> {
         let shared = &*self.shared;
@@ -41,7 +41,8 @@ impl PartitionLog {
         if let Some(last) = last {
             found.check_synced_bytes(last, &entries)?;
         }
-        let mut bases = self.remove_stale_files(state, found, &entries, last, keeps_tail)?;
+        let keeps_tail = unsynced == Unsynced::Kept;
+        let mut bases = self.remove_stale_files(state, found, &entries, last, unsynced)?;
         let Some(last) = last else {
             state.directory.is_made = keeps_tail && !bases.is_empty();
             for base in bases.into_iter().filter(|_| keeps_tail) {
@@ -80,7 +81,7 @@ impl PartitionLog {
                 state.directory.names_dirty = true;
                 self.open_untrusted(base, now)?
             } else {
-                self.open_at_recovery_point(state, found, base, keeps_tail, now)?
+                self.open_at_recovery_point(state, found, base, unsynced, now)?
             };
             state.segments.push_back(segment);
         }
@@ -116,7 +117,7 @@ impl PartitionLog {
         found: &RecoveryPlan,
         entries: &[DirEntry],
         last: Option<Offset>,
-        keeps_tail: bool,
+        unsynced: Unsynced,
     ) -> Result<Vec<Offset>, Failed> {
         let point = found.state.recovery_point;
         let segments = entries.iter().filter_map(|entry| {
@@ -139,7 +140,7 @@ impl PartitionLog {
             let stale = match suffix {
                 // The index is left over from a deleted segment.
                 "index" | "timeindex" | "txnindex" if Some(base) < first => true,
-                "log" | "index" | "timeindex" | "txnindex" if keeps_tail => {
+                "log" | "index" | "timeindex" | "txnindex" if unsynced == Unsynced::Kept => {
                     last.is_none() && base < point.offset
                 }
                 "log" | "index" | "timeindex" | "txnindex" => last.is_none_or(|last| base > last),
@@ -152,6 +153,9 @@ impl PartitionLog {
                 && base == found.cut
                 && matches!(suffix, "log" | "index" | "timeindex")
                 && !found.appends.is_empty();
+            if stale && is_rewritten && suffix == "log" && unsynced == Unsynced::Overwritten {
+                continue;
+            }
             if stale && is_rewritten {
                 let path = self.dir.join(&entry.name);
                 let file = self.shared.env.disk.open(&path, OpenMode::CreateOrOpen);
@@ -198,7 +202,7 @@ impl PartitionLog {
         state: &mut State,
         found: &RecoveryPlan,
         base: Offset,
-        keeps_tail: bool,
+        unsynced: Unsynced,
         now: Timestamp,
     ) -> Result<Segment, Failed> {
         if found.state.recovery_point.position == 0 {
@@ -217,7 +221,7 @@ impl PartitionLog {
             // appends.
             segment.assume_sent_zero_copy();
         }
-        self.cut_at_point(segment, found, keeps_tail)
+        self.cut_at_point(segment, found, unsynced)
     }
 
     fn redo_truncation(&self, state: &mut State, found: &RecoveryPlan) -> Result<(), Failed> {
