@@ -343,10 +343,11 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let keeps_bytes = common.encoding.encoders().value.is_none();
     let pitfalls =
         (!args.get_flag("force")).then(|| Pitfalls::new((&client, &topic), &target, keeps_bytes));
+    let rules = (&common, pitfalls);
     let stopped = tokio::select! {
         // A failure also ends the wait for more input.
         _ = has_failed.changed() => Ok(()),
-        sent = send_all(input(args), (&common, pitfalls), (&client, &topic), &producer, limit, &collected, &is_failed) => sent,
+        sent = send_all(input(args), rules, (&client, &topic), &producer, limit, &collected, &is_failed) => sent,
     };
     drop(collected);
     let mut summary = collector.await.map_err(|error| {

@@ -13,7 +13,6 @@
 
 use chronik_types::{ChronikVersion, LeaderEpoch, LogIndex, TopicName};
 
-use crate::controller::assumed_index;
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord};
 use crate::registry_topic::metadata_log;
@@ -68,8 +67,12 @@ impl MetadataImage {
     }
 }
 
-/// Returns the records that remember the deletion of these topics.
-pub(crate) fn remember(image: &MetadataImage, topics: &[&TopicImage]) -> Vec<MetadataRecord> {
+/// Returns the records that remember the deletion of these topics, which the log gets at `index`.
+pub(crate) fn remember(
+    image: &MetadataImage,
+    topics: &[&TopicImage],
+    index: LogIndex,
+) -> Vec<MetadataRecord> {
     if !image.has_level(ChronikVersion::SafeDefaults) {
         return Vec::new();
     }
@@ -100,7 +103,7 @@ pub(crate) fn remember(image: &MetadataImage, topics: &[&TopicImage]) -> Vec<Met
             .unwrap_or(0);
         let deletion = Deletion {
             next_epoch: LeaderEpoch::new(last.saturating_add(1)),
-            index: assumed_index(image),
+            index,
         };
         change(format!("{PREFIX}{}", topic.name), Some(deletion.encode()))
     });

@@ -132,8 +132,8 @@ codes! {
             "A node's clock is so far off that it deletes nothing by time. Half a second is a note.",
             "synchronize the clocks";
         CLOCK_JUMPED = "clock_jumped", Warning, Some(2),
-            "A node's clock has jumped by over 5 minutes, or the cluster was stopped for over an hour. The node deletes \
-             nothing by time for 6 hours.",
+            "A node's clock has jumped by over 5 minutes, or the cluster was stopped for over an hour. The node \
+             deletes nothing by time for 6 hours.",
             "if the node's clock is wrong, correct it now; otherwise wait";
         RETENTION_DIFFERS = "retention_differs", Warning, Some(60),
             "The nodes have different values of a setting that deletes data, so the safest one applies.",

@@ -79,7 +79,7 @@ const CRATES: &[Layers] = &[
             "growth",
             "advice log_ends placement planner readiness registry_topic snapshot",
             "backup request schema_validation tiering topic_import",
-            "applied_files missing_directory node_settings record_losses table",
+            "applied_files deleted_topics missing_directory node_settings record_losses table",
             "response topic_config",
             "controller typed_request",
             "batch",

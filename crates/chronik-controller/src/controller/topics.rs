@@ -491,7 +491,8 @@ pub(super) fn delete(
         });
         results.push((topic.clone(), result));
     }
-    records.extend(crate::deleted_topics::remember(image, &deleted));
+    let index = super::assumed_index(image);
+    records.extend(crate::deleted_topics::remember(image, &deleted, index));
     results
 }
 

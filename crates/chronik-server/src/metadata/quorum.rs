@@ -147,8 +147,9 @@ impl QuorumClient {
             if let Some(leader) = state.leadership.leader
                 && leader != self.raft.member()
             {
+                let request = self.request_from_leader(PeerApiKey::DescribeQuorum, leader, &state);
                 tokio::select! {
-                    reported = self.request_from_leader(PeerApiKey::DescribeQuorum, leader, &state) => if reported.is_some() {
+                    reported = request => if reported.is_some() {
                         return reported;
                     },
                     // Retries as soon as the leadership changes, because the request would never complete if the old
