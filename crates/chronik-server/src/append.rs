@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_log::{AppendError, VerificationGuard};
 
 use crate::broker::Broker;
-use crate::broker::refused_batches::{IN_FLIGHT_MAX, SequencedBatch};
+use crate::broker::refused_batches::{IN_FLIGHT_MAX, RETRY_FROM_OLDEST, SequencedBatch};
 use crate::registry::{Registry, ValidatedTopic};
 use crate::replica::partition::{Append, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected, Validated};
@@ -54,7 +54,7 @@ pub(crate) async fn append_batch(
         }
     }
     let instant = node.env.clock.now();
-    let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
+    let mut earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
     // If an earlier batch of this producer was just refused, refuse this batch too, so that it cannot overtake the
     // retry of the earlier batch. This does not apply if the log has state for the producer. Such a log checks the
     // sequence itself, and the earlier batch may have been stored through another leader.
@@ -77,6 +77,14 @@ pub(crate) async fn append_batch(
             let is_empty = offsets.log_end.get() == 0;
             if is_empty || (is_first && offsets.log_start.get() == 0) {
                 sequenced.map_or(Ok(()), |batch| batch.check_first())?;
+            }
+            if let Some(batch) = sequenced.filter(|_| leadership.epoch.get() > 0)
+                && let Some(gap) = batch.gap()
+                && !log.has_producer(batch.producer_id())
+                && !node.refusals.batches.is_oldest(&batch)
+            {
+                earlier_error = Some(RETRY_FROM_OLDEST);
+                return Err(gap);
             }
             if is_empty {
                 partition.first_written.get_or_init(|| instant);

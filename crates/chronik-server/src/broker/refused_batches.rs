@@ -4,6 +4,10 @@
 //! first batch is refused for a transient reason, the next batch in flight could be stored first, and the retry of the
 //! first batch would then fail permanently. To prevent that, the later batch is refused with the same error.
 //!
+//! The first batch may also have been refused by a previous leader, which this node cannot know. librdkafka then even
+//! reports it as delivered, because the later batch was. So once a partition has had another leader epoch, a first
+//! sequence above 0 is refused once. The producer retries from its oldest batch, which is accepted.
+//!
 //! ```text
 //! none ── a batch is refused ──► pending ── it is refused again ──► pending, timer restarted
 //! pending ── it is stored or finally rejected, `IN_FLIGHT_MAX` passes, or it is evicted ──► none
@@ -26,6 +30,10 @@ pub(crate) const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 /// The maximum number of refusals that are kept. That many refusals take about 3 MiB. Beyond this limit, the oldest
 /// refusal is evicted.
 const ENTRIES_MAX: usize = 16_384;
+
+/// The error for a first sequence that may not be the producer's oldest. Every client retries after it, and the node
+/// does not retry it within the request.
+pub(crate) const RETRY_FROM_OLDEST: ErrorCode = ErrorCode::LeaderNotAvailable;
 
 /// The latest retriable refusals, by producer and partition.
 #[derive(Debug, Default)]
@@ -98,15 +106,17 @@ impl SequencedBatch {
     /// earlier batch is missing: it may have gone to another node, or to a deleted topic of the same name. The check is
     /// skipped for producers that treat OUT_OF_ORDER_SEQUENCE_NUMBER as fatal (decision 0055).
     pub(crate) fn check_first(&self) -> Result<(), AppendError> {
+        self.gap().filter(|_| self.can_restart).map_or(Ok(()), Err)
+    }
+
+    /// The error for this batch as its producer's first, unless it has sequence 0.
+    pub(crate) fn gap(&self) -> Option<AppendError> {
         let expected = Sequence::new(0);
-        if self.can_restart && self.sequence != expected {
-            return Err(AppendError::OutOfOrderSequence {
-                producer_id: self.writer.id,
-                expected,
-                got: self.sequence,
-            });
-        }
-        Ok(())
+        (self.sequence != expected).then_some(AppendError::OutOfOrderSequence {
+            producer_id: self.writer.id,
+            expected,
+            got: self.sequence,
+        })
     }
 
     pub(crate) fn producer_id(&self) -> ProducerId {
@@ -119,6 +129,14 @@ impl RefusedBatches {
     pub(crate) fn error_before(&self, batch: &SequencedBatch, now: Instant) -> Option<ErrorCode> {
         let earlier = self.0.lock().refusal_before(batch, now);
         earlier.map(|refusal| refusal.code)
+    }
+
+    /// Whether the producer has sent this batch again after [`RETRY_FROM_OLDEST`], and so has no older one.
+    pub(crate) fn is_oldest(&self, batch: &SequencedBatch) -> bool {
+        let refusal = self.0.lock().by_writer.get(&batch.writer).copied();
+        refusal.is_some_and(|refusal| {
+            (refusal.sequence, refusal.code) == (batch.sequence, RETRY_FROM_OLDEST)
+        })
     }
 
     /// Records the error code that the append of a batch ended with, which may be `NONE`.

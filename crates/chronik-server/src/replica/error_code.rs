@@ -144,7 +144,7 @@ impl From<&Rejected> for Failure {
             ),
             Rejected::EarlierBatchRefused(code) => Self::with(
                 *code,
-                "an earlier batch of this producer was refused and must be retried first",
+                "an earlier batch of this producer may be missing, and must be retried first",
             ),
             Rejected::CodecPoolBusy => Self::with(
                 ErrorCode::RequestTimedOut,
@@ -355,7 +355,7 @@ mod tests {
             INVALID_RECORD One or more records have been rejected due to 1 record errors in total, and only showing the first three errors at most: [RecordError(batchIndex=3, message='no key')]
             INVALID_TIMESTAMP One or more records have been rejected due to invalid timestamp
             KAFKA_STORAGE_ERROR disk full: free space is below the reserve
-            NOT_ENOUGH_REPLICAS an earlier batch of this producer was refused and must be retried first
+            NOT_ENOUGH_REPLICAS an earlier batch of this producer may be missing, and must be retried first
             REQUEST_TIMED_OUT other batches are using the memory for decompression
             NOT_ENOUGH_REPLICAS cannot validate the records' schemas: no registry
         "#]]

@@ -98,7 +98,7 @@ pub(crate) enum Rejected {
     DiskReserve,
     /// A follower is needed to commit the batch, and that follower's free disk space is below the reserve.
     FollowerDiskReserve,
-    /// An earlier batch of the same producer was refused with this error and has not been retried.
+    /// An earlier batch of the same producer may have been refused, here or by a previous leader, and not been retried.
     EarlierBatchRefused(ErrorCode),
     /// The memory for decompression or compression did not become free in time.
     CodecPoolBusy,

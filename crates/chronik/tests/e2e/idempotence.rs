@@ -47,6 +47,38 @@ async fn any_first_sequence_is_accepted_unless_an_earlier_batch_was_just_refused
 }
 
 #[tokio::test]
+async fn no_batch_overtakes_a_first_one_that_the_previous_leader_has_refused() {
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    node.run("topic create t --partitions 1", "");
+    // A restart begins a new leader epoch.
+    node.kill();
+    let node = Node::start(dir.path());
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    let retry = ErrorCode::LeaderNotAvailable;
+    let stored = ErrorCode::None;
+    // Producer 2 has no batch before sequence 7, as if its state had expired.
+    for (producer, sequence, code) in [
+        (1, 1, retry),
+        (1, 2, retry),
+        (1, 0, stored),
+        (1, 1, stored),
+        (2, 7, retry),
+        (2, 8, retry),
+        (2, 7, stored),
+        (2, 8, stored),
+    ] {
+        assert_eq!(
+            send(&connection, "t", producer, sequence).await,
+            code,
+            "{producer} {sequence}"
+        );
+    }
+    let values = [(0, vec![0]), (1, vec![1]), (2, vec![7]), (3, vec![8])];
+    assert_eq!(read_all(&connection, "t").await, values);
+}
+
+#[tokio::test]
 async fn only_a_java_producer_that_can_start_over_must_begin_with_sequence_0() {
     let dir = data_dir();
     let node = Node::start(dir.path());
