@@ -55,16 +55,18 @@ pub fn memory_bytes() -> Option<u64> {
 fn cgroup_memory_limit(cgroups: &str, mount: &std::path::Path) -> Option<u64> {
     let lowest = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => (mount.to_owned(), "memory.max"),
+        let (root, files): (_, &[&str]) = match controllers {
+            // Above `memory.high`, the kernel throttles the process instead of killing it.
+            "" => (mount.to_owned(), &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (mount.join("memory"), "memory.limit_in_bytes")
+                (mount.join("memory"), &["memory.limit_in_bytes"])
             }
             _ => return None,
         };
         let levels = std::path::Path::new(path.trim_start_matches('/')).ancestors();
-        let limits =
-            levels.filter_map(|level| std::fs::read_to_string(root.join(level).join(file)).ok());
+        let dirs = levels.map(|level| root.join(level));
+        let paths = dirs.flat_map(|dir| files.iter().map(move |file| dir.join(file)));
+        let limits = paths.filter_map(|path| std::fs::read_to_string(path).ok());
         // A cgroup without a limit has `max` in this file, which fails to parse and is skipped.
         limits
             .filter_map(|text| text.trim().parse::<u64>().ok())
@@ -165,6 +167,7 @@ mod tests {
         for (file, text) in [
             ("pod/app/memory.max", "max\n"),
             ("pod/memory.max", "134217728\n"),
+            ("pod/throttled/memory.high", "67108864\n"),
             ("memory/memory.limit_in_bytes", "268435456\n"),
         ] {
             let file = mount.path().join(file);
@@ -177,6 +180,7 @@ mod tests {
             limit("4:memory:/docker/abc\n1:cpu:/pod\n0::/\n"),
             Some(256 << 20)
         );
+        assert_eq!(limit("0::/pod/throttled\n"), Some(64 << 20));
         assert_eq!(limit("0::/other\n"), None);
     }
 }

@@ -88,7 +88,7 @@ impl Store {
         }
     }
 
-    /// Like [`Self::directory`], but for files that other programs read, so the umask determines their permissions.
+    /// Like [`Self::directory`], but for files that other programs read, so their group may read them too.
     /// Several processes may write the same key.
     #[must_use]
     pub fn shared_directory(path: PathBuf) -> Self {

@@ -24,7 +24,7 @@ use crate::fs::IoFuture;
 const PARTIAL: &str = "partial";
 /// The mode of directories. Files get the same mode without the execute bits.
 const PRIVATE_MODE: u32 = 0o700;
-const SHARED_MODE: u32 = 0o777;
+const SHARED_MODE: u32 = 0o770;
 /// A partial file that has not changed for this long is considered abandoned by its writer.
 const ABANDONED: Duration = Duration::from_secs(3_600);
 /// The timeout of a request. For a write, it is extended by the time needed to transfer the data at
@@ -402,7 +402,8 @@ mod tests {
                 .permissions()
                 .mode()
         };
-        assert_eq!(mode("t/v1.json"), mode("usual"));
+        assert_eq!(mode("t/v1.json"), mode("usual") & !0o007);
+        assert_eq!(mode("t") & 0o007, 0);
     }
 
     #[tokio::test]
