@@ -162,13 +162,14 @@ fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<Described>, String> {
     Ok(files)
 }
 
-/// Validates a host, and returns it in the form that a certificate uses.
+/// Validates a host, and returns it in the form that a certificate uses: in lower case, and without a final dot.
 pub(crate) fn host(text: &str) -> Result<String, String> {
     let bare = text.trim_start_matches('[').trim_end_matches(']');
+    let bare = bare.strip_suffix('.').unwrap_or(bare);
     let name = bare.strip_prefix("*.").unwrap_or(bare);
     match chronik_tls::rustls::pki_types::ServerName::try_from(name) {
-        Ok(_) => Ok(bare.to_ascii_lowercase()),
-        Err(_) => Err(format!(
+        Ok(_) if !name.ends_with('.') => Ok(bare.to_ascii_lowercase()),
+        Ok(_) | Err(_) => Err(format!(
             "{text:?}: expected a host name or an IP address, without a port"
         )),
     }

@@ -305,7 +305,10 @@ fn missing_files(
     if let Some(path) = &options.environment {
         let text = environment(&text_file::read(path, decode_config)?)
             .map_err(|why| format!("--environment: {why}"))?;
-        if shared.get(ENVIRONMENT).is_some_and(|known| *known != text) {
+        if shared
+            .get(ENVIRONMENT)
+            .is_some_and(|known| environment(known).as_ref() != Ok(&text))
+        {
             return Err(format!(
                 "the folders have another file {ENVIRONMENT}, which is never overwritten; edit it"
             ));
@@ -319,7 +322,9 @@ fn missing_files(
                 .iter()
                 .map(|(name, text)| new_file(folder, name, text.clone())),
         );
-        if !folder.join(KEY_STORE).exists() {
+        if folder.join(KEY_STORE).exists() {
+            host.check_aliases(&folder.join(KEY_STORE))?;
+        } else {
             files.push(new_file(folder, KEY_STORE, host.key_store(authority()?)?));
         }
         files.push(new_file(folder, CONFIG, planned.config.text().to_owned()));
@@ -342,7 +347,8 @@ fn kept_or_new(path: &Path, generate: impl FnOnce() -> String) -> Result<String,
     Ok(secret)
 }
 
-/// Converts a file of variables to the form that systemd reads. The error never quotes a line, which may be a secret.
+/// Converts a file of variables to a form that systemd and a shell read alike. The error never quotes a line, which may
+/// be a secret.
 fn environment(text: &str) -> Result<String, String> {
     let mut converted = String::new();
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
@@ -359,11 +365,26 @@ fn environment(text: &str) -> Result<String, String> {
                     "line {number} has an unexpanded placeholder, and systemd expands none"
                 ));
             }
-            Some((name, value)) if is_name(name) => converted += &format!("{name}={value}\n"),
+            Some((name, value)) if is_name(name) => {
+                converted += &format!("{name}={}\n", quoted(value))
+            }
             Some(_) | None => return Err(format!("line {number} is not NAME=VALUE")),
         }
     }
     Ok(converted)
+}
+
+/// Quotes a value that a shell would cut or expand, such as Azure's connection string with its semicolons.
+fn quoted(value: &str) -> String {
+    if value.starts_with(['"', '\'']) || shell_word(value) == value {
+        return value.to_owned();
+    }
+    let escaped = ['\\', '"', '$', '`']
+        .into_iter()
+        .fold(value.to_owned(), |text, special| {
+            text.replace(special, &format!("\\{special}"))
+        });
+    format!("\"{escaped}\"")
 }
 
 /// Removes a comment after a value, as a shell does. systemd would take it as part of the value.

@@ -1,6 +1,12 @@
 //! A host of a generated cluster, and the addresses that its node uses.
 
+use std::net::IpAddr;
+use std::path::Path;
+
 use chronik_settings::Endpoint;
+use chronik_tls::Certificate;
+use chronik_tls::rustls::pki_types::CertificateDer;
+use chronik_tls::rustls::pki_types::pem::PemObject as _;
 
 use crate::config_sources::kafka::items;
 use crate::tls::{self, Authority};
@@ -33,7 +39,42 @@ impl Host {
         if host.name.starts_with('*') || host.endpoint(KAFKA_PORT).is_wildcard() {
             return Err(format!("clients cannot connect to {}", host.name));
         }
+        if host.name.contains('_') {
+            return Err(format!(
+                "Java's TLS refuses a host name with an underscore, such as {}; use a hyphen, or the IP address",
+                host.name
+            ));
+        }
         Ok(host)
+    }
+
+    /// Fails if the certificate in an existing key store lacks one of the further names.
+    pub(crate) fn check_aliases(&self, key_store: &Path) -> Result<(), String> {
+        if self.aliases.is_empty() {
+            return Ok(());
+        }
+        let text = crate::text_file::read(key_store, chronik_io::text::decode_config)?;
+        let der = CertificateDer::from_pem_slice(text.as_bytes()).ok();
+        let certificate = der.as_ref().and_then(|der| Certificate::parse(der));
+        let named = certificate
+            .map(|certificate| certificate.hosts())
+            .unwrap_or_default();
+        let canonical = |name: &String| {
+            name.parse()
+                .map_or_else(|_| name.clone(), |ip: IpAddr| ip.to_string())
+        };
+        match self
+            .aliases
+            .iter()
+            .find(|name| !named.contains(&canonical(name)))
+        {
+            Some(name) => Err(format!(
+                "{} does not name {name}, and is never overwritten; delete it, repeat this command, and install the \
+                 folder again",
+                key_store.display()
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The name of the host's folder. An IPv6 address loses its colons, which `scp` would take for a host's.

@@ -10,7 +10,7 @@ use chronik_tls::rustls::pki_types::pem::PemObject as _;
 use chronik_tls::{Certificate, Store, TlsSettings};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 
 const NAME_PREFIX: &str = "Chronik CA ";
@@ -28,7 +28,7 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn create() -> Result<Self, String> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         // Add a part of the public key to the name, because two CAs in one trust store must have different names.
         let unique = key.public_key_raw().iter().skip(1).take(4);
         let unique: String = unique.map(|byte| format!("{byte:02x}")).collect();
@@ -119,11 +119,15 @@ impl Authority {
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         let own = pem("PRIVATE KEY", key.serialized_der()) + &pem("CERTIFICATE", certificate.der());
         Ok(own + &self.certificate_pem())
     }
+}
+
+fn new_key() -> Result<KeyPair, String> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)
 }
 
 fn ca_params(name: &str, not_after: u64) -> CertificateParams {
