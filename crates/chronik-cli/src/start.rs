@@ -26,6 +26,8 @@ pub struct Start {
     pub summary: Summary,
     /// Whether the end of standard input stops the node.
     pub stops_with_stdin: bool,
+    /// Whether `--dev` was given.
+    pub is_dev: bool,
 }
 
 pub(crate) fn command() -> Command {
@@ -40,7 +42,7 @@ pub(crate) fn command() -> Command {
         .arg(flag(
             "dev",
             "For development and tests: use a temporary data directory unless one is set, let consumer groups start \
-             without a delay, and print the addresses when ready",
+             without a delay, let other machines read the console, and print the addresses when ready",
         ))
         .arg(flag(
             "demo",
@@ -96,6 +98,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         remarks,
         summary,
         stops_with_stdin: args.get_flag("stop-on-stdin-close"),
+        is_dev: args.get_flag("dev"),
     })
 }
 

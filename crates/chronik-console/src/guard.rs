@@ -24,8 +24,8 @@ pub struct Options {
     pub mode: Mode,
     /// The Host and Origin check, with the host names under which the console is served.
     pub guard: Guard,
-    /// Whether other machines can reach a Kafka listener of the node without authentication.
-    pub has_open_listener: bool,
+    /// Whether the node was started with `--dev`.
+    pub is_dev: bool,
     /// The schema registry to use instead of the built-in one.
     pub registry: Option<ExternalRegistry>,
     /// `None` if single sign-on is not configured.
@@ -58,7 +58,7 @@ pub struct IdentityProvider {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Mode {
     /// Authenticated users, and anonymous users on loopback, may read and make changes. Other anonymous users may only
-    /// read, and only if [`Options::has_open_listener`] is set.
+    /// read, and only if [`Options::is_dev`] is set.
     #[default]
     Auto,
     /// No user may make changes.
@@ -87,15 +87,15 @@ impl Options {
         Err(ApiError::new(refusal.status(), code, refusal.to_string()))
     }
 
-    /// Refuses an anonymous client that is not on loopback. Such a client is allowed if the mode is not `Auto`, or if
-    /// it could reach a Kafka listener without authentication anyway.
+    /// Refuses an anonymous client that is not on loopback. An open Kafka listener does not admit it, because a
+    /// firewall may close that port and leave this one open for metrics.
     pub(crate) fn check_access(
         &self,
         is_authenticated: bool,
         client: SocketAddr,
         headers: &HeaderMap,
     ) -> Result<(), ApiError> {
-        let is_open = self.mode != Mode::Auto || self.has_open_listener;
+        let is_open = self.mode != Mode::Auto || self.is_dev;
         if is_open || is_authenticated || is_local(client, headers) {
             return Ok(());
         }
@@ -183,11 +183,11 @@ mod tests {
     }
 
     #[test]
-    fn an_anonymous_remote_user_reads_only_if_the_mode_or_a_kafka_listener_admits_it() {
-        let may_read = |mode, has_open_listener, is_authenticated, client: &str| {
+    fn an_anonymous_remote_user_reads_only_if_the_mode_admits_it_or_in_development() {
+        let may_read = |mode, is_dev, is_authenticated, client: &str| {
             let options = Options {
                 mode,
-                has_open_listener,
+                is_dev,
                 ..Options::default()
             };
             let headers = request(&[("host", "localhost")]).headers;

@@ -16,16 +16,13 @@ use chronik_settings::NodeConfig;
 use chronik_types::{NodeId, Principal};
 
 /// Creates the console for a node with these settings. Returns `None` if the console is off.
-pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
+pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Option<Console> {
     let mode = match config.text("chronik.console.mode") {
         "off" => return None,
         "read-only" => Mode::ReadOnly,
         "read-write" => Mode::ReadWrite,
         _ => Mode::Auto,
     };
-    // There is no need to check whether the listener authenticates. `has_open_listener` affects only anonymous console
-    // users, and such users exist only if no listener authenticates.
-    let has_open_listener = config.listeners.iter().any(|own| !own.is_loopback());
     let mechanisms = |listener: &str| {
         let sasl = config.sasl.listeners.get(listener);
         Vec::from_iter(
@@ -47,7 +44,7 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
         listener: listener.unwrap_or_default(),
         mode,
         guard: Guard::new(config.http_host_names()),
-        has_open_listener,
+        is_dev,
         registry: config.console_registry(),
         provider: config.oidc().map(|oidc| IdentityProvider {
             name: oidc.provider_name,

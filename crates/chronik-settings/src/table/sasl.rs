@@ -95,9 +95,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "chronik.console.mode",
         "auto",
         Kind::Choice(&["auto", "read-only", "read-write", "off"]),
-        "What the web console and its API allow. With auto, changes need a login or a browser on the node's own \
-         machine, and so does reading if all Kafka listeners are on loopback. With read-only, anonymous users can \
-         read from anywhere; with read-write, they can also make changes. ACLs apply in every mode.",
+        "What the web console and its API allow. With auto, a user needs a login or a browser on the node's own \
+         machine; --dev also lets other machines read. With read-only, anonymous users can read from anywhere; with \
+         read-write, they can also make changes. ACLs apply in every mode.",
     ),
     plain(
         "chronik.console.hosts",

@@ -24,6 +24,7 @@ pub(super) fn run(start: Start) -> Outcome {
         summary,
         files,
         stops_with_stdin,
+        is_dev,
     } = start;
     let levels = logging::init(
         config.text("chronik.log.level"),
@@ -59,6 +60,7 @@ pub(super) fn run(start: Start) -> Outcome {
         files,
         &summary,
         stops_with_stdin,
+        is_dev,
     ));
     chronik_io::panic::uninstall();
     // The remaining tasks can be dropped, because the shutdown has written everything that must be durable.
@@ -84,6 +86,7 @@ async fn serve(
     files: Option<StartupFiles>,
     summary: &Summary,
     stops_with_stdin: bool,
+    is_dev: bool,
 ) -> Outcome {
     let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
@@ -92,7 +95,7 @@ async fn serve(
     let plugins = Plugins {
         proxies: chronik_cli::proxies(),
         events: Arc::clone(&levels.events),
-        console: crate::console::of(&config),
+        console: crate::console::of(&config, is_dev),
         registry: Some(Arc::new(crate::registry::Registry)),
         store: config.remote_url.as_ref().map(open),
         tables: crate::tables::of(&env, &config),
