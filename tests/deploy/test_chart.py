@@ -19,8 +19,9 @@ class Values(Case):
         file.write_text(text)
         if not (self.dir / "local").exists():
             self.unpack_tarball()
-        flags = ["--node-id-from-hostname=false", "--node-id=0", "--set=chronik.cluster.secret=a secret of the test"]
-        run(self.dir / "local/bin/chronik", "config", "check", file, *flags)
+        flags = ["--node-id-from-hostname=false", "--node-id=0"]
+        secret = "CHRONIK_CLUSTER_SECRET=a secret of the test"
+        run("env", secret, self.dir / "local/bin/chronik", "config", "check", file, *flags)
         return tomllib.loads(text)
 
     def test_settings_from_the_command_line_arrive_as_typed(self) -> None:

@@ -76,8 +76,7 @@ pub(crate) fn with_settings(command: Command) -> Command {
         .long("set")
         .value_name("NAME=VALUE")
         .action(ArgAction::Append)
-        .help("Any setting by its name; repeatable. Other users of the machine can read a command line, so keep \
-               passwords in a file or variable");
+        .help("Any setting by its name; repeatable. A secret is refused: put it into the file or a variable");
     with_flags(command, SETTINGS.iter()).arg(set)
 }
 
@@ -147,6 +146,13 @@ pub(crate) fn read_with_defaults(
         flags.push((name.trim().to_owned(), value.to_owned(), Source::Flag));
     }
     flags.extend(from_flags(args));
+    if let Some((name, ..)) = flags.iter().find(|flag| is_secret(flag)) {
+        return Err(usage(format!(
+            "--set {name}: other users of this machine can read a command line; put the secret into the configuration \
+             file, or into the variable CHRONIK_{}",
+            environment::suffix_of(name)
+        )));
+    }
     let mut found = read_all(file, flags, defaults)?;
     let registry = args.try_get_many::<String>(REGISTRY).ok().flatten();
     if registry.is_some_and(|addresses| addresses.len() == 0) {
@@ -216,7 +222,7 @@ fn expanded(path: &str) -> PathBuf {
 
 /// Whether a setting holds a secret. Certificates and the truststore password, which protects only certificates, count
 /// as public.
-fn is_secret((name, value, _): &(String, String, Source)) -> bool {
+pub(crate) fn is_secret((name, value, _): &(String, String, Source)) -> bool {
     let is_public = name.contains("ssl.truststore.") || name.ends_with(".certificate.chain");
     let is_sensitive = Setting::find(name).is_some_and(|row| row.kind.is_sensitive());
     is_sensitive && !is_public && !matches!(value.trim(), "" | "none")

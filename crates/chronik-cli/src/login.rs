@@ -73,6 +73,7 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
             .token()
             .await
             .map_err(|error| failure(error.message))?;
+        output::make_private();
         return output::result(
             args,
             &json!({ "access_token": token.expose() }),

@@ -8,7 +8,10 @@ mod table;
 mod terminal;
 
 use std::borrow::Cow;
+use std::fs::{File, Permissions};
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::PermissionsExt as _;
 
 use chronik_io::ExitCode;
 use chronik_types::NodeId;
@@ -67,6 +70,23 @@ impl Output {
     /// Flushes the buffered output.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         check(self.writer.flush(), self.exits_when_closed)
+    }
+}
+
+/// If standard output is a file, makes it private. Call this before printing a secret, because a shell's redirection
+/// usually creates a file that all users can read.
+pub(crate) fn make_private() {
+    let restrict = || -> io::Result<()> {
+        let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        if file.metadata()?.is_file() {
+            file.set_permissions(Permissions::from_mode(0o600))?;
+        }
+        Ok(())
+    };
+    if let Err(error) = restrict() {
+        note(&format!(
+            "chronik: warning: the output has a secret, and cannot be made private: {error}"
+        ));
     }
 }
 

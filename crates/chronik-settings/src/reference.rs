@@ -44,7 +44,8 @@ log.retention.ms = "7d"
 Units also work in `chronik config set` and `chronik topic`. Kafka's `log.retention.minutes`, `log.retention.hours`,
 `log.roll.hours`, `log.roll.jitter.hours`, `log.dir` and `broker.id` are aliases; within one source, the smaller unit wins.
 A listener can have its own `ssl.*` and `sasl.*` values: prefix the name with `listener.name.LISTENER.`, or the variable with
-`CHRONIK_LISTENER_NAME_LISTENER_`. `chronik start --set NAME=VALUE` sets any setting.
+`CHRONIK_LISTENER_NAME_LISTENER_`. `chronik start --set NAME=VALUE` sets any setting except a secret, because other users can read a
+command line.
 A node also reads [Kafka's files and variables](operations.md#using-a-kafka-configuration).
 
 `chronik config check FILE` validates a file, `chronik config import server.properties` converts a Kafka broker's

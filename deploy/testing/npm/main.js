@@ -4,6 +4,8 @@ const { createInterface } = require("node:readline");
 
 const LOG_CHARS_MAX = 1 << 16;
 const STOP_MS = 40_000;
+/** The settings that are passed as variables, because a node refuses a secret in a flag. */
+const SECRET = /password|secret|jaas|alerts|\.key$/;
 
 /**
  * @param {import("./index").Options} options
@@ -17,15 +19,28 @@ function argumentsOf({ topics = [], config = {}, apply }) {
     ...["listen", "http", "registry"].map((listener) => `--${listener}=127.0.0.1:0`),
     ...names.map((name) => `--create-topic=${name}`),
     ...(apply ? [`--apply=${apply}`] : []),
-    ...Object.entries(config).map(([name, value]) => `--set=${name}=${value}`),
+    ...Object.entries(config).flatMap(([name, value]) => (SECRET.test(name) ? [] : [`--set=${name}=${value}`])),
   ];
+}
+
+/**
+ * @param {import("./index").Options} options
+ * @returns {NodeJS.ProcessEnv}
+ */
+function environmentOf({ config = {} }) {
+  // The inherited variables are meant for the application, and the node would take them as settings.
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(CHRONIK|KAFKA)_/.test(name)));
+  for (const [name, value] of Object.entries(config).filter(([name]) => SECRET.test(name))) {
+    const suffix = name.replace(/^chronik\./, "").replace(/[.-]/g, "_");
+    env[`CHRONIK_${suffix.toUpperCase()}`] = String(value);
+  }
+  return env;
 }
 
 /** @type {typeof import("./index").start} */
 const start = async (options = {}) => {
   const child = spawn(join(__dirname, "chronik"), argumentsOf(options), {
-    // These variables are meant for the application, and the node would take them as settings.
-    env: Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(CHRONIK|KAFKA)_/.test(name))),
+    env: environmentOf(options),
     // The node survives a kill of the tests' process group, and then cleans up when its input closes.
     detached: true,
   });

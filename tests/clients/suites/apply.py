@@ -23,6 +23,7 @@ SECURED = AUTHORIZER | SCRAM | {
     "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
     "chronik.admin.password": ADMIN_PASSWORD,
     "chronik.cluster.secret": "the secret of the test",
+    "delegation.token.secret.key": "the key of the test",
 }
 GUIDE = re.findall(r"```yaml\n(.*?)```", (Path(__file__).parents[3] / "docs/apply.md").read_text(), re.DOTALL)
 ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "%s"}]}'

@@ -41,7 +41,6 @@ class Company(Team):
             "sasl.oauthbearer.jwks.endpoint.url": f"file://{self.folder}/jwks.json",
             "sasl.oauthbearer.expected.issuer": "idp",
             "sasl.oauthbearer.expected.audience": "kafka",
-            "delegation.token.secret.key": "the key of the test",
             "chronik.table.url": f"file://{self.folder}/tables",
         }
         nodes = self.start(cleanup, count, *flags, *(f"--set={name}={value}" for name, value in settings.items()))

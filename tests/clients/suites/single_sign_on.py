@@ -282,7 +282,7 @@ def https(context: Context) -> None:
 def commands(context: Context) -> None:
     listener = {"jwks.endpoint.url": "ISSUER/keys", "expected.audience": "kafka"}
     settings = {f"sasl.oauthbearer.{name}": value for name, value in listener.items()}
-    settings |= {"sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER", "delegation.token.secret.key": "key"}
+    settings |= {"sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER"}
     # The access tokens have an issuer of their own.
     settings |= {"sasl.oauthbearer.expected.issuer": "ISSUER/api", "super.users": "User:ops;User:robot"}
     settings["chronik.oidc.application.users"] = "robot"

@@ -287,8 +287,8 @@ def guide(context: Context, form: str) -> None:
         chronik(lake.context, "produce", "orders", "--encode", stdin=lines)
         lake.catch_up("orders")
         lake.nodes.kill(1)
-        login = ["--listen", "SASL_PLAINTEXT://127.0.0.1:0", "--set", "chronik.admin.password=guide-password"]
-        lake.nodes.commands[1] += login
+        lake.nodes.commands[1][:0] = ["env", "CHRONIK_ADMIN_PASSWORD=guide-password"]
+        lake.nodes.commands[1] += ["--listen", "SASL_PLAINTEXT://127.0.0.1:0"]
         lake.nodes.start(1)
         filled = {
             "http://localhost:9080/iceberg": lake.catalog(),

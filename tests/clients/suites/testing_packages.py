@@ -87,7 +87,7 @@ def test_registry(chronik_session):
     registry = SchemaRegistryClient({"url": chronik_session.schema_registry_url})
     assert registry.register_schema("a", Schema('"string"')) == 1
 
-@pytest.mark.chronik(apply="cluster.yaml")
+@pytest.mark.chronik(apply="cluster.yaml", config={"delegation.token.secret.key": "a secret"})
 def test_file(chronik):
     assert SchemaRegistryClient({"url": chronik.schema_registry_url}).get_subjects() == ["orders-value"]
 
@@ -122,7 +122,8 @@ def npm(context: Context) -> None:
         assert NODE_LOG in project.run(*script("await withNode({}, () => { throw Error() })"), code=1)
         assert "exited with code 2" in project.run(*script("await start({config: {'num.partitions': 'x'}})"), code=1)
         subjects = "async (node) => console.log(await (await fetch(`${node.schemaRegistryUrl}/subjects`)).text())"
-        assert "orders-value" in project.run(*script(f"await withNode({{apply: 'cluster.yaml'}}, {subjects})"))
+        options = "{apply: 'cluster.yaml', config: {'delegation.token.secret.key': 'a secret'}}"
+        assert "orders-value" in project.run(*script(f"await withNode({options}, {subjects})"))
         two = "console.log(...(await Promise.all([start(), start()])).map((node) => node.bootstrapServers));"
         project.kill_while_running(*script(f"{two} process.stdin.resume()"))
         project.run(*script("await start()"))

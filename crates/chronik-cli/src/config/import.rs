@@ -15,7 +15,7 @@ use clap::{Arg, ArgMatches, Command};
 
 use super::super::config_sources::kafka::{self, Purpose, Translation};
 use super::super::config_sources::{self, RawSettings, properties};
-use super::super::output::{Output, json_flag, note};
+use super::super::output::{Output, json_flag, make_private, note};
 use super::super::{Failure, Outcome};
 
 /// The settings that `config import` also accepts as flags, because a Chronik cluster needs them and a Kafka file may
@@ -48,12 +48,18 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         config_sources::from_flags(args),
         config_sources::secret_from_environment(),
     );
-    let Imported { toml, mut remarks } =
-        imported.map_err(|why| usage(format!("cannot import {path}: {why}")))?;
+    let Imported {
+        toml,
+        mut remarks,
+        has_secrets,
+    } = imported.map_err(|why| usage(format!("cannot import {path}: {why}")))?;
     if !toml.contains("\"listeners\" = ") {
         remarks.push(
             "listeners: not set; unlike Kafka, the default listens on loopback only".to_owned(),
         );
+    }
+    if has_secrets {
+        make_private();
     }
     let mut out = Output::new();
     if args.get_flag("json") {
@@ -73,6 +79,7 @@ struct Imported {
     toml: String,
     /// One line for each setting that was skipped or changed.
     remarks: Vec<String>,
+    has_secrets: bool,
 }
 
 /// Converts the text of a `server.properties` file to TOML and validates the result. The settings in `flags` are added
@@ -113,6 +120,7 @@ fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Importe
         }
         kept.push((name, value, source));
     }
+    let has_secrets = kept.iter().any(config_sources::is_secret);
     if !lines
         .keys()
         .any(|name| name.starts_with("chronik.cluster.secret"))
@@ -123,7 +131,11 @@ fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Importe
     crate::log_filter::directives(config.text("chronik.log.level"))?;
     remarks.extend(config_sources::temporary::check(&config).unwrap_or_else(|why| vec![why]));
     let toml = lines.into_values().collect();
-    Ok(Imported { toml, remarks })
+    Ok(Imported {
+        toml,
+        remarks,
+        has_secrets,
+    })
 }
 
 fn why_skipped(name: &str, value: &str) -> String {
@@ -190,7 +202,7 @@ mod tests {
     }
 
     fn imported(text: &str) -> (String, String) {
-        let Imported { toml, remarks } = with_flags(text, &[]).unwrap();
+        let Imported { toml, remarks, .. } = with_flags(text, &[]).unwrap();
         (toml, remarks.join("\n"))
     }
 

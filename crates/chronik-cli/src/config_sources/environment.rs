@@ -95,7 +95,7 @@ fn is_service_link(variable: &str) -> bool {
 }
 
 /// Returns the part of a setting's variable name that follows `CHRONIK_`.
-fn suffix_of(name: &str) -> String {
+pub(super) fn suffix_of(name: &str) -> String {
     let name = name.strip_prefix("chronik.").unwrap_or(name);
     name.replace(['.', '-'], "_").to_uppercase()
 }

@@ -14,11 +14,10 @@ import type { Body, Response, RouteName } from "../src/openapi";
 export const PASSWORD = "correct horse";
 const BINARY = process.env.CONSOLE_BINARY ?? "chronik";
 const SOURCE = 4;
+const SECRETS = { CHRONIK_ADMIN_PASSWORD: PASSWORD, CHRONIK_CLUSTER_SECRET: "the-secret-of-the-console-tests-0123" };
 const SETTINGS = [
   "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
   "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-  `chronik.admin.password=${PASSWORD}`,
-  "chronik.cluster.secret=the-secret-of-the-console-tests-0123",
   "offsets.topic.num.partitions=3",
   "transaction.state.log.num.partitions=3",
   "group.initial.rebalance.delay.ms=0",
@@ -92,12 +91,13 @@ export class Cluster {
       `chronik.table.url=file://${this.folder}/lake`,
     ];
     const settings = [...SETTINGS, ...(this.hasBackup ? backup : [])];
-    this.run(id, [...args, ...settings.flatMap((setting) => ["--set", setting])]);
+    this.run(id, [...args, ...settings.flatMap((setting) => ["--set", setting])], SECRETS);
   }
 
-  private run(id: number, args: string[]): void {
+  private run(id: number, args: string[], variables: Record<string, string> = {}): void {
+    const env = { ...process.env, ...variables };
     const log = openSync(join(this.folder, `node-${id}.log`), "a");
-    this.nodes.set(id, spawn(BINARY, ["start", ...args], { stdio: ["ignore", log, log] }));
+    this.nodes.set(id, spawn(BINARY, ["start", ...args], { env, stdio: ["ignore", log, log] }));
   }
 
   /** Starts a node that is a cluster of its own, without a login, and returns its address. */

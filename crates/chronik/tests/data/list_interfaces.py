@@ -248,7 +248,9 @@ def apis(address: str) -> dict:
 def node(data: str, protocol: str, given: list[str]) -> Iterator[list[str]]:
     """Yields the addresses of the Kafka listener, the HTTP listener and, if it is on, the schema registry."""
     words = [CHRONIK, "start", "--data-dir", data, "--listen", f"{protocol}://127.0.0.1:0", "--http", "127.0.0.1:0"]
-    words += [word for setting in given for word in ["--set", setting]]
+    secrets = [setting.partition("=")[2] for setting in given if setting.startswith("delegation.token.secret.key=")]
+    words[:0] = ["env", *(f"CHRONIK_DELEGATION_TOKEN_SECRET_KEY={secret}" for secret in secrets)]
+    words += [word for setting in given if "secret" not in setting for word in ["--set", setting]]
     with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as process:
         try:
             log = ""

@@ -284,9 +284,9 @@ fn every_json_key_and_metric_of_a_secured_node_is_served() {
         "chronik.http.metrics.open=true",
         "delegation.token.secret.key=the-key-of-the-tokens",
     ];
-    let settings = settings.map(|setting| ["--set", setting]).concat();
     let data = dir.path().join("data");
-    let node = Node::start_on("SASL_PLAINTEXT://127.0.0.1:0", &data, &settings);
+    let mut node = Node::spawn_with_settings("SASL_PLAINTEXT://127.0.0.1:0", &data, &settings);
+    node.until_ready();
     let login = [
         ("CHRONIK_BOOTSTRAP", node.kafka.as_str()),
         ("CHRONIK_SASL_USERNAME", "admin"),

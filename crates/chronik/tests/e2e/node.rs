@@ -37,6 +37,16 @@ impl Node {
         Self(launcher.listen(listen).args(extra).spawn().unwrap())
     }
 
+    /// Like [`Self::spawn`], with `NAME=VALUE` settings. They are passed as variables, so they may be secrets.
+    pub(crate) fn spawn_with_settings(listen: &str, data_dir: &Path, settings: &[&str]) -> Self {
+        let mut launcher = Launcher::new(BINARY, data_dir);
+        for setting in settings {
+            let (name, value) = setting.split_once('=').unwrap();
+            launcher.setting(name, value);
+        }
+        Self(launcher.listen(listen).spawn().unwrap())
+    }
+
     pub(crate) fn is_alive(&mut self) -> bool {
         self.0.is_alive()
     }

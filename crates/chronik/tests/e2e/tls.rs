@@ -59,8 +59,10 @@ fn start(dir: &Path, pki: &Path, listeners: &str, more: &[&str]) -> Node {
         .iter()
         .map(String::as_str)
         .chain(more.iter().copied());
-    let args: Vec<_> = settings.flat_map(|setting| ["--set", setting]).collect();
-    Node::start_on(listeners, &dir.join("data"), &args)
+    let mut node =
+        Node::spawn_with_settings(listeners, &dir.join("data"), &Vec::from_iter(settings));
+    node.until_ready();
+    node
 }
 
 fn address_of(node: &Node, listener: &str) -> String {
@@ -376,11 +378,7 @@ fn a_node_that_cannot_honour_its_tls_settings_does_not_start() {
             "RULE:PATTERN",
         ),
     ] {
-        let args: Vec<_> = settings
-            .iter()
-            .flat_map(|setting| ["--set", setting])
-            .collect();
-        let node = Node::spawn("SSL://127.0.0.1:0", &data, &args);
+        let node = Node::spawn_with_settings("SSL://127.0.0.1:0", &data, settings);
         let line = node.wait_for_line("cannot set up TLS for the listener SSL");
         assert!(line.contains(cause) && !line.contains("-secret"), "{line}");
         assert_eq!(node.ended(), Some(2));

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import selectors
 import subprocess
 import sys
@@ -44,13 +45,13 @@ class Node:
         # Without a name, so a killed run leaves no file. Unlike a pipe, it never blocks the node.
         self._log_file = tempfile.TemporaryFile()
         self._final_log = ""
+        flags, variables = _settings(config or {})
         self._process = subprocess.Popen(
-            [str(BINARY), *_arguments(topics, config or {}), *([f"--apply={apply}"] if apply else [])],
+            [str(BINARY), *_arguments(topics), *flags, *([f"--apply={apply}"] if apply else [])],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._log_file,
-            # These variables are meant for the application, and the node would take them as settings.
-            env={name: value for name, value in os.environ.items() if not name.startswith(("CHRONIK_", "KAFKA_"))},
+            env=variables,
             # The node survives a kill of the tests' process group, and then cleans up when its input closes.
             start_new_session=True,
         )
@@ -100,7 +101,7 @@ class Node:
         self.stop()
 
 
-def _arguments(topics: Iterable[str] | Mapping[str, int], config: Mapping[str, str | int | bool]) -> list[str]:
+def _arguments(topics: Iterable[str] | Mapping[str, int]) -> list[str]:
     if isinstance(topics, str):
         topics = [topics]
     elif isinstance(topics, Mapping):
@@ -108,9 +109,21 @@ def _arguments(topics: Iterable[str] | Mapping[str, int], config: Mapping[str, s
     arguments = ["start", "--dev", "--json", "--stop-on-stdin-close"]
     arguments += [f"--{listener}={_FREE_PORT}" for listener in ["listen", "http", "registry"]]
     arguments += [f"--create-topic={topic}" for topic in topics]
-    for name, value in config.items():
-        arguments.append(f"--set={name}={str(value).lower() if isinstance(value, bool) else value}")
     return arguments
+
+
+def _settings(config: Mapping[str, str | int | bool]) -> tuple[list[str], dict[str, str]]:
+    """Returns the flags and the environment. A node refuses a secret in a flag."""
+    # The inherited variables are meant for the application, and the node would take them as settings.
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(("CHRONIK_", "KAFKA_"))}
+    flags = []
+    for name, value in config.items():
+        text = str(value).lower() if isinstance(value, bool) else str(value)
+        if re.search(r"password|secret|jaas|alerts|\.key$", name):
+            variables["CHRONIK_" + re.sub("[.-]", "_", name.removeprefix("chronik.")).upper()] = text
+        else:
+            flags.append(f"--set={name}={text}")
+    return flags, variables
 
 
 def _run_command() -> None:
