@@ -26,7 +26,7 @@ pub use change::Summary;
 pub use cluster::{Cluster, Error, PasswordCheck, Purpose};
 pub use export::{Export, Part};
 pub use json_schema::json_schema;
-pub use plan::{Plan, opening_risk};
+pub use plan::Plan;
 pub use read::Reader;
 pub use spec::{DevelopmentNode, PasswordSource, Spec};
 pub use state::Caller;

@@ -9,8 +9,6 @@ mod access;
 mod lock_out;
 mod topics;
 
-pub use access::opening_risk;
-
 use std::net::IpAddr;
 
 use chronik_client::{ConfigChange, ConfigTarget, QuotaEntity};

@@ -1,15 +1,16 @@
 //! `chronik acl add|remove|list`: access control lists, through Kafka's APIs.
 
-pub(crate) mod check;
+mod check;
 pub(crate) mod groups;
 mod selection;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_access::{ALLOW_EVERYONE, authorizer_config, opening_risk};
 use chronik_client::{Client, ClientError};
 use chronik_controller::acl::{Acl, LOCK_OUT_PREFIX, UNGUARDED_CLIENT_ID};
-use chronik_types::{ErrorCode, Principal};
+use chronik_types::ErrorCode;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -77,24 +78,6 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-/// Parses `TYPE:NAME`. A name without a colon is a user name.
-pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
-    let principal = Principal::parse(text).unwrap_or_else(|| Principal::user(text));
-    let kind = principal.principal_type();
-    let name = principal.name();
-    match ["User", "Group", "Oidc"]
-        .into_iter()
-        .find(|known| known.eq_ignore_ascii_case(kind))
-    {
-        _ if kind.is_empty() || name.is_empty() => Err("expected User:NAME".to_owned()),
-        // Reject a type in the wrong case. A broker would store the ACL, but it would match no client.
-        Some(known) if known != kind => {
-            Err(format!("the type is case-sensitive: write {known}:{name}"))
-        }
-        _ => Ok(principal),
-    }
-}
-
 /// Submits an ACL change. The node may reject the change because it would lock this user out. In that case, prints a
 /// warning or prompts for confirmation, and then resubmits the change with the lock-out check disabled.
 async fn submit(
@@ -122,7 +105,7 @@ async fn submit(
 }
 
 async fn add(args: &ArgMatches, selection: &Selection) -> Outcome {
-    let acls = selection.acls();
+    let acls = selection.new_acls()?;
     let client = cluster::connect(args).await?;
     let bindings: Vec<_> = acls.iter().map(Acl::binding).collect();
     submit(args, &client, async |client| {
@@ -192,12 +175,12 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
     }
     let removed = BTreeSet::from_iter(&acls);
     let after = Vec::from_iter(stored.iter().filter(|acl| !removed.contains(acl)));
-    if let Some(risk) = chronik_apply::opening_risk(acls.iter(), &after) {
-        match timeout(SETTINGS_WAIT, check::authorizer_config(&client)).await {
+    if let Some(risk) = opening_risk(acls.iter(), &after) {
+        match timeout(SETTINGS_WAIT, authorizer_config(&client)).await {
             Ok((config, _)) if config.allow_everyone_if_no_acl_found => {
                 guard::warn_or_ask(args, &[risk], "remove them")?
             }
-            Ok((_, hidden)) if !hidden.contains(&check::ALLOW_EVERYONE) => {}
+            Ok((_, hidden)) if !hidden.contains(&ALLOW_EVERYONE) => {}
             _ => output::note(
                 "could not check whether allow.everyone.if.no.acl.found opens these resources to everyone",
             ),

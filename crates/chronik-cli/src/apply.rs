@@ -6,6 +6,7 @@ mod files;
 
 use std::path::PathBuf;
 
+use chronik_access::{ALLOW_EVERYONE, SUPER_USERS, authorizer_config, parse_principal};
 use chronik_apply::{Caller, Cluster, Error, Part, Plan, Purpose, Spec, Summary};
 use chronik_client::{Client, ClientOptions, ConfigTarget, Sasl};
 use chronik_types::Principal;
@@ -14,7 +15,7 @@ use clap::{ArgAction, ArgMatches, Command, value_parser};
 use serde::Serialize;
 
 pub use self::at_start::{AppliedAtStart, OwnNode, StartupFiles};
-use crate::acl::check::{ALLOW_EVERYONE, SUPER_USERS, authorizer_config};
+
 use crate::args::{flag, option};
 use crate::confirm::{confirm, yes_flag};
 use crate::connection::{registry, with_registry_options};
@@ -56,7 +57,7 @@ pub(crate) fn commands() -> [Command; 3] {
                              partitions"),
             flag("reset-passwords", "Also set the passwords that cannot be compared by a login"),
             option("caller", "PRINCIPAL", "This command's own principal, if it logs in with a certificate or a \
-                                           token").value_parser(crate::acl::parse_principal),
+                                           token").value_parser(parse_principal),
             flag("super-user", "This command runs as one of super.users, which Kafka does not reveal"),
             wait_option(),
             flag("json-schema", "Print the JSON Schema of the files, for an editor").conflicts_with("file"),

@@ -10,6 +10,9 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
+use chronik_access::{
+    RemovedRights, check_deletion, check_new_user, delete_credentials, remove_rights,
+};
 use chronik_client::{Client, ClientOptions, ScramCredentials, ScramMechanism, Secret};
 use chronik_controller::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
 use chronik_security::sasl::keys;
@@ -20,7 +23,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use self::client_settings::{ClientSettings, Format};
 use self::secret_file::SecretFile;
 use super::cluster::{self, explain};
-use super::connection::secret;
+use super::connection::{registry, secret};
 use super::output::{self, printable, table};
 use super::{Failure, Outcome};
 use crate::args::{flag, option, value};
@@ -91,9 +94,9 @@ pub(crate) fn command() -> Command {
             )),
         Command::new("list").about("List the users and their SCRAM mechanisms"),
         Command::new("delete")
-            .about("Delete a user; the user's ACLs and quotas remain")
+            .about("Delete a user, with its ALLOW ACLs and quotas")
             .arg(&name)
-            .arg(mechanism("Credential to delete [default: all]"))
+            .arg(mechanism("Delete only this credential, and keep the ACLs and quotas"))
             .arg(yes_flag())
             .arg(flag("if-exists", "Succeed if the user does not exist")),
     ];
@@ -150,20 +153,30 @@ struct User {
     name: String,
     /// The user's credentials. Empty if the user does not exist.
     credentials: ScramCredentials,
+    /// The URLs of the schema registry, for `--print`.
+    registries: Vec<String>,
 }
 
 impl User {
     async fn find(args: &ArgMatches) -> Result<Self, Failure> {
         let name: String = value(args, "NAME");
         let target = cluster::target(args)?;
-        if args.try_contains_id("print").unwrap_or(false) && target.security.sasl.is_none() {
+        let prints = args.try_contains_id("print").unwrap_or(false);
+        if prints && target.security.sasl.is_none() {
             return Err(usage(
                 "--print describes this command's own connection, so log in on a listener with SASL",
             ));
         }
         let client = cluster::connect_to(&target, ClientOptions::default()).await?;
         let credentials = client.users().await.map_err(explain)?.remove(&name);
+        // This connects again, so it comes before a change of the command's own password.
+        let registries = if prints {
+            registry::urls_for_kafka_login(&target).await
+        } else {
+            Vec::new()
+        };
         Ok(Self {
+            registries,
             target,
             client,
             name,
@@ -283,6 +296,7 @@ impl User {
                 &self.name,
                 &mechanisms,
                 &password.secret,
+                &self.registries,
             )
             .text(*format)
         });
@@ -302,8 +316,11 @@ impl User {
                 )),
             }
         }
-        if printed.is_some() && !args.get_flag("json") {
-            output::note(text);
+        if printed.is_some() {
+            output::make_private();
+            if !args.get_flag("json") {
+                output::note(text);
+            }
         }
         let result = WithPassword {
             user: json::User {
@@ -396,6 +413,7 @@ async fn create(args: &ArgMatches) -> Outcome {
             )))
         };
     }
+    check_new_user(&name).map_err(usage)?;
     let password = new_password(args, &name)?;
     // The rights come first: if they fail, the command can be repeated, and no generated password is lost.
     let rights = user.grant(&acls).await?;
@@ -445,30 +463,46 @@ async fn delete(args: &ArgMatches) -> Outcome {
             Err(user.missing())
         };
     }
-    guard::ask(
-        args,
-        &format!("the clients that log in as {name} with this password are disconnected"),
-        "delete it",
-    )?;
-    for (index, mechanism) in user.chosen(args, user.mechanisms()).into_iter().enumerate() {
-        match user.client.delete_credential(&name, mechanism).await {
-            // Not an error: if this credential's mechanism is disabled, the broker has already deleted it together with
-            // the previous credential.
-            Err(error) if index > 0 && error.code() == Some(ErrorCode::ResourceNotFound) => {}
-            deleted => deleted.map_err(explain)?,
-        }
-        user.credentials.remove(&mechanism);
+    let is_whole = !args.contains_id("mechanism");
+    let mut effect =
+        format!("the clients that log in as {name} with this password are disconnected");
+    if is_whole {
+        let login = user.target.security.sasl.as_ref();
+        check_deletion(&name, login.and_then(|sasl| sasl.user())).map_err(failure)?;
+        effect += ", and its ALLOW ACLs and quotas are removed";
     }
+    guard::ask(args, &effect, "delete it")?;
+    let removed = if is_whole {
+        remove_rights(&user.client, &name).await.map_err(explain)?
+    } else {
+        RemovedRights::default()
+    };
+    let chosen = user.chosen(args, user.mechanisms());
+    delete_credentials(&user.client, &name, &chosen)
+        .await
+        .map_err(explain)?;
+    user.credentials
+        .retain(|mechanism, _| !chosen.contains(mechanism));
     if !user.credentials.is_empty()
         && let Ok(users) = user.client.users().await
         && !users.contains_key(&name)
     {
         user.credentials.clear();
     }
-    let text = match user.credentials.keys().next() {
+    let mut text = match user.credentials.keys().next() {
         Some(left) => format!("deleted the credential; user {name} keeps {}", left.name()),
         None => format!("deleted user {name}"),
     };
+    if removed.acls + removed.quotas > 0 {
+        text += &format!(
+            ", {} and {}",
+            counted(removed.acls, "ACL"),
+            counted(removed.quotas, "quota")
+        );
+    }
+    for warning in &removed.warnings {
+        output::note(&format!("chronik: warning: {warning}"));
+    }
     user.report(args, true, &text)
 }
 
@@ -527,6 +561,12 @@ fn new_password(args: &ArgMatches, user: &str) -> Result<NewPassword, Failure> {
     if chronik_io::text::is_placeholder(secret.expose().as_bytes()) {
         return Err(usage(
             "the new password is an unexpanded placeholder such as ${NAME}; nothing was changed",
+        ));
+    }
+    let is_trimmed = matches!(args.get_one("print"), Some(Format::Librdkafka));
+    if is_trimmed && secret.expose().trim() != secret.expose() {
+        return Err(usage(
+            "the new password begins or ends with a space, which librdkafka's files cannot hold; nothing was changed",
         ));
     }
     Ok(NewPassword {

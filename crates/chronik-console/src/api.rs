@@ -172,6 +172,7 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("GET" "/client-metrics" Read client_metrics::list),
     route!("GET" "/client-metrics/instance" Read client_metrics::describe),
     route!("GET" "/users" Read security::users),
+    route!("POST" "/users" Change security::create_user),
     route!("PUT" "/users" Change security::set_user),
     route!("DELETE" "/users" Change security::delete_user),
     route!("GET" "/acls" Read security::acls),

@@ -140,6 +140,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-settings",
             "chronik-client",
             "chronik-deletions",
+            "chronik-access",
             "chronik-registry-client",
         ],
     ),
@@ -152,6 +153,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-schema",
             "chronik-registry-client",
         ],
+    ),
+    (
+        "chronik-access",
+        &["chronik-types", "chronik-controller", "chronik-client"],
     ),
     (
         "chronik-deletions",
@@ -171,6 +176,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "chronik-findings",
             "chronik-deletions",
+            "chronik-access",
             "chronik-copy",
             "chronik-remote",
             "chronik-types",
@@ -243,6 +249,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-bench",
             "chronik-import",
             "chronik-deletions",
+            "chronik-access",
             "chronik-copy",
             "chronik-apply",
             "chronik-remote",

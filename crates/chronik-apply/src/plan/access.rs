@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
+use chronik_access::opening_risk;
 use chronik_client::ScramMechanism;
-use chronik_controller::acl::{Acl, AclOperation, PatternType, Permission, WILDCARD};
-use chronik_types::words::{shell_word, some_of};
-use chronik_types::{CollectBTree, Principal};
+use chronik_controller::acl::{AclOperation, Permission};
+use chronik_types::Principal;
+use chronik_types::words::shell_word;
 
 use super::Plan;
 use super::lock_out::{LockOut, Rules, grants_administration};
@@ -197,30 +198,4 @@ impl Plan {
             not_tried,
         );
     }
-}
-
-/// Returns a warning about the resources that no ACL covers any more, if there are any.
-pub fn opening_risk<'a>(removed: impl Iterator<Item = &'a Acl>, after: &[&Acl]) -> Option<String> {
-    let patterns: BTreeSet<_> = after
-        .iter()
-        .map(|acl| (acl.resource_type, acl.pattern_type, acl.name.as_str()))
-        .collect_btree();
-    let is_covered = |acl: &Acl| {
-        let prefixes = (1..=acl.name.len())
-            .filter_map(|end| Some((PatternType::Prefixed, acl.name.get(..end)?)));
-        let mut covering = prefixes.chain([
-            (acl.pattern_type, &*acl.name),
-            (PatternType::Literal, WILDCARD),
-        ]);
-        covering
-            .any(|(pattern_type, name)| patterns.contains(&(acl.resource_type, pattern_type, name)))
-    };
-    let open = removed.filter(|acl| !is_covered(acl));
-    let open: BTreeSet<_> = open
-        .map(|acl| format!("{} {}", acl.resource_type.name().to_lowercase(), acl.name))
-        .collect_btree();
-    (!open.is_empty()).then(|| format!(
-        "these lose their last ACL, which opens them to every client where allow.everyone.if.no.acl.found is true: {}",
-        some_of(open)
-    ))
 }

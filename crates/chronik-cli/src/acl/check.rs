@@ -3,12 +3,11 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use chronik_client::{Client, ConfigTarget};
+use chronik_access::{ALLOW_EVERYONE, SUPER_USERS, authorizer_config};
 use chronik_controller::acl::{
     Acl, AclOperation, Acls, Action, AuthorizerConfig, Resource, ResourceType, Ruling, WILDCARD,
     authorize,
 };
-use chronik_types::Principal;
 use clap::{ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
@@ -17,10 +16,6 @@ use super::super::{Outcome, cluster};
 use super::selection::{self, Selected, Selection};
 use crate::args::option;
 use crate::failure;
-
-pub(crate) const SUPER_USERS: &str = "super.users";
-const FIRST_ADMIN: &str = "chronik.admin.user";
-pub(crate) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 pub(super) fn command() -> Command {
     selection::with_options(Command::new("check"))
@@ -122,37 +117,6 @@ fn decide<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'_>) -> 
     } else {
         ruling
     }
-}
-
-/// Reads the authorizer settings of one broker. Also returns the names of the settings that the broker hides; Apache
-/// Kafka hides both `super.users` and `allow.everyone.if.no.acl.found`.
-pub(crate) async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<&'static str>) {
-    let broker = client.cluster().brokers.keys().next().copied();
-    let target = broker.map_or(ConfigTarget::Cluster, ConfigTarget::Broker);
-    let entries = client.describe_configs(&target).await;
-    let mut hidden = Vec::new();
-    let mut setting = |name: &'static str| {
-        let value = match &entries {
-            Ok(entries) => entries
-                .iter()
-                .find(|entry| entry.name == name)
-                .map(|entry| (!entry.sensitive).then(|| entry.value.clone().unwrap_or_default())),
-            Err(_) => Some(None),
-        };
-        if value == Some(None) {
-            hidden.push(name);
-        }
-        value.flatten().unwrap_or_default()
-    };
-    let mut config = AuthorizerConfig {
-        super_users: AuthorizerConfig::parse_super_users(&setting(SUPER_USERS)).unwrap_or_default(),
-        allow_everyone_if_no_acl_found: setting(ALLOW_EVERYONE).eq_ignore_ascii_case("true"),
-    };
-    let first_admin = entries.iter().flatten().find(|e| e.name == FIRST_ADMIN);
-    let first_admin = first_admin.and_then(|entry| entry.value.as_deref());
-    let first_admin = first_admin.filter(|name| !name.is_empty());
-    config.super_users.extend(first_admin.map(Principal::user));
-    (config, hidden)
 }
 
 fn to_text((action, ruling): &(Action<'_>, Ruling<'_>)) -> String {

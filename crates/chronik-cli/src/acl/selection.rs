@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use chronik_access::{check_new_acl, parse_principal};
 use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, CLUSTER_NAME, PatternFilter, PatternType, Permission,
     ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard,
@@ -12,7 +13,6 @@ use clap::builder::{NonEmptyStringValueParser, Resettable};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
 use super::super::{Failure, Outcome};
-use super::parse_principal;
 use crate::args::{flag, option};
 use crate::usage;
 
@@ -100,11 +100,11 @@ pub(crate) fn with_usual_rights(command: Command) -> Command {
 /// Returns the ACLs that the options of [`with_usual_rights`] give to a user.
 pub(crate) fn usual_rights(args: &ArgMatches, user: &str) -> Result<Vec<Acl>, Failure> {
     let principals = vec![Principal::user(user)];
-    Ok(Selection {
+    Selection {
         principals,
         ..Selection::of(args)?
     }
-    .acls())
+    .new_acls()
 }
 
 /// The remaining options of an ACL: its pattern type, permission and hosts.
@@ -197,15 +197,6 @@ impl Selection {
             }));
         }
         let is_prefixed = is_on("prefixed");
-        if let Some(star) = resources.iter().find(|resource| {
-            resource.name.ends_with('*') && (is_prefixed || resource.name != WILDCARD)
-        }) && star.resource_type == ResourceType::Topic
-        {
-            return Err(usage(format!(
-                "no topic can match {}: pass '*' alone for all topics, or a prefix without '*' and --prefixed",
-                star.name
-            )));
-        }
         let groups = Groups::named(
             many::<String>(args, "member-of")
                 .iter()
@@ -235,6 +226,13 @@ impl Selection {
         } else {
             PatternType::Literal
         }
+    }
+
+    /// Like [`Self::acls`], but refuses ACLs that would not apply as intended.
+    pub(super) fn new_acls(&self) -> Result<Vec<Acl>, Failure> {
+        let acls = self.acls();
+        acls.iter().try_for_each(check_new_acl).map_err(usage)?;
+        Ok(acls)
     }
 
     /// Returns an ACL for every combination of the selected resources, operations, principals and hosts, plus the DENY

@@ -17,7 +17,7 @@ use chronik_tls::{Store, TlsSettings};
 use clap::ArgMatches;
 use tokio::time::timeout;
 
-use super::super::output::printable;
+use super::super::output::{note, printable};
 use super::super::{Failure, cluster};
 use super::settings::{self as s, Settings};
 use super::{Target, layered, oauth, secret};
@@ -26,6 +26,22 @@ use crate::{failure, usage};
 /// The timeout of a registry request. It exceeds the time for which a registry may hold a request while it waits for a
 /// new leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Returns the URLs of the cluster's own registry, if a client can safely log in there as it does at the brokers.
+/// Prints a note if the cluster may have a registry that is left out.
+pub(crate) async fn urls_for_kafka_login(target: &Target) -> Vec<String> {
+    let reason = match Box::pin(discovery::find(target)).await {
+        Ok((_, found)) if found.iter().all(|registry| registry.may_receive_login) => {
+            return found.into_iter().map(|registry| registry.url).collect();
+        }
+        Ok(_) => "the password would reach it without encryption",
+        Err(_) => "its address cannot be determined from here",
+    };
+    note(&format!(
+        "note: the settings lack the schema registry, because {reason}"
+    ));
+    Vec::new()
+}
 
 /// The settings that describe a registry. `prefix` is the prefix of their flag names.
 #[derive(Clone)]

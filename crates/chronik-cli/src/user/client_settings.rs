@@ -1,6 +1,7 @@
 //! The settings with which an application connects as a user, for each client of `docs/connect.md`.
 //!
 //! The listener, the CA's file and the mechanism are those of the command's own connection, which is known to work.
+//! The timeouts make a client leave a host that has died without closing its connections within 15 s.
 
 use chronik_client::{Client, ScramMechanism, Secret};
 use chronik_io::text::decode_config;
@@ -32,6 +33,8 @@ pub(super) struct ClientSettings<'a> {
     mechanism: &'static str,
     user: &'a str,
     password: &'a str,
+    /// The URLs of the schema registry, which has the same CA and login. Empty without a registry.
+    registries: &'a [String],
 }
 
 impl<'a> ClientSettings<'a> {
@@ -42,6 +45,7 @@ impl<'a> ClientSettings<'a> {
         user: &'a str,
         credentials: &[ScramMechanism],
         password: &'a Secret,
+        registries: &'a [String],
     ) -> Self {
         let own = target.security.sasl.as_ref().map(|sasl| sasl.mechanism());
         let usable = credentials.iter().map(|mechanism| mechanism.name());
@@ -76,6 +80,7 @@ impl<'a> ClientSettings<'a> {
                 .unwrap_or(strongest),
             user,
             password: password.expose(),
+            registries,
         }
     }
 
@@ -86,6 +91,11 @@ impl<'a> ClientSettings<'a> {
                 .librdkafka()
                 .iter()
                 .map(|(name, value)| format!("{name}={value}"))
+                // A comment, because librdkafka refuses an unknown property.
+                .chain(
+                    self.registry_urls()
+                        .map(|urls| format!("# schema.registry.url={urls}")),
+                )
                 .collect(),
             Format::Python => self.python(),
             Format::Go => self.go(),
@@ -101,6 +111,10 @@ impl<'a> ClientSettings<'a> {
         } else {
             "SASL_PLAINTEXT"
         }
+    }
+
+    fn registry_urls(&self) -> Option<String> {
+        (!self.registries.is_empty()).then(|| self.registries.join(","))
     }
 
     fn java(&self) -> Vec<String> {
@@ -126,7 +140,21 @@ impl<'a> ClientSettings<'a> {
         settings.extend([
             ("sasl.mechanism", self.mechanism.to_owned()),
             ("sasl.jaas.config", jaas),
+            ("request.timeout.ms", "8000".to_owned()),
+            ("socket.connection.setup.timeout.ms", "3000".to_owned()),
         ]);
+        if let Some(urls) = self.registry_urls() {
+            settings.extend([
+                ("schema.registry.url", urls),
+                ("basic.auth.credentials.source", "SASL_INHERIT".to_owned()),
+            ]);
+            if let Some(path) = &self.ca_file {
+                settings.extend([
+                    ("schema.registry.ssl.truststore.type", "PEM".to_owned()),
+                    ("schema.registry.ssl.truststore.location", path.clone()),
+                ]);
+            }
+        }
         settings
             .iter()
             .map(|(name, value)| format!("{name}={}", property_value(value)))
@@ -139,24 +167,32 @@ impl<'a> ClientSettings<'a> {
             ("security.protocol", self.protocol().to_owned()),
         ];
         settings.extend(self.ca_file.clone().map(|path| ("ssl.ca.location", path)));
-        let login = [
+        let others = [
             ("sasl.mechanism", self.mechanism),
             ("sasl.username", self.user),
             ("sasl.password", self.password),
+            ("socket.timeout.ms", "10000"),
+            ("request.timeout.ms", "5000"),
         ];
-        settings.extend(login.map(|(name, value)| (name, value.to_owned())));
+        settings.extend(others.map(|(name, value)| (name, value.to_owned())));
         settings
     }
 
     fn python(&self) -> Vec<String> {
-        let mut lines = vec!["cluster = {".to_owned()];
-        lines.extend(
-            self.librdkafka()
+        let dictionary = |variable: &str, entries: &[(&str, String)]| {
+            let lines = entries
                 .iter()
-                .map(|(name, value)| format!("    \"{name}\": {},", quoted(value))),
-        );
-        lines.push("}".to_owned());
-        lines
+                .map(|(name, value)| format!("    \"{name}\": {},\n", quoted(value)));
+            format!("{variable} = {{\n{}}}", lines.collect::<String>())
+        };
+        let mut dictionaries = vec![dictionary("cluster", &self.librdkafka())];
+        if let Some(urls) = self.registry_urls() {
+            let login = format!("{}:{}", self.user, self.password);
+            let mut entries = vec![("url", urls), ("basic.auth.user.info", login)];
+            entries.extend(self.ca_file.clone().map(|path| ("ssl.ca.location", path)));
+            dictionaries.push(dictionary("registry", &entries));
+        }
+        dictionaries
     }
 
     /// A Go file for franz-go, whose function returns the options of `kgo.NewClient`.
@@ -168,7 +204,7 @@ impl<'a> ClientSettings<'a> {
         };
         let (imports, roots, dial) = match &self.ca_file {
             Some(path) => (
-                "\t\"crypto/tls\"\n\t\"crypto/x509\"\n\t\"log\"\n\t\"os\"\n\n",
+                "\t\"crypto/tls\"\n\t\"crypto/x509\"\n\t\"log\"\n\t\"os\"\n",
                 format!(
                     "\tpem, err := os.ReadFile({})\n\tif err != nil {{\n\t\tlog.Fatal(err)\n\t}}\n\
                      \troots := x509.NewCertPool()\n\troots.AppendCertsFromPEM(pem)\n",
@@ -187,17 +223,24 @@ impl<'a> ClientSettings<'a> {
             ),
         };
         let [user, password] = [self.user, self.password].map(quoted);
-        vec![
+        let registry = self
+            .registry_urls()
+            .map(|urls| format!("\nconst registryURLs = {}", quoted(&urls)));
+        let lines = [
             "package main\n".to_owned(),
-            format!("import (\n{imports}\t\"github.com/twmb/franz-go/pkg/kgo\""),
+            format!("import (\n{imports}\t\"time\"\n\n\t\"github.com/twmb/franz-go/pkg/kgo\""),
             format!("\t\"github.com/twmb/franz-go/pkg/sasl/{package}\"\n)\n"),
             format!("func clusterOptions() []kgo.Opt {{\n{roots}\treturn []kgo.Opt{{"),
             format!("\t\tkgo.SeedBrokers({}),", self.quoted_servers()),
             format!(
                 "{dial}\t\tkgo.SASL({package}.Auth{{User: {user}, Pass: {password}}}.{method}()),"
             ),
+            "\t\tkgo.DialTimeout(3 * time.Second),".to_owned(),
+            "\t\tkgo.ProduceRequestTimeout(5 * time.Second),".to_owned(),
+            "\t\tkgo.RequestTimeoutOverhead(3 * time.Second),".to_owned(),
             "\t}\n}".to_owned(),
-        ]
+        ];
+        lines.into_iter().chain(registry).collect()
     }
 
     /// A module for KafkaJS, which exports the argument of `new Kafka`.
@@ -211,15 +254,30 @@ impl<'a> ClientSettings<'a> {
         };
         let [mechanism, user, password] =
             [&self.mechanism.to_lowercase(), self.user, self.password].map(quoted);
-        vec![
+        let mut lines = vec![
             "module.exports = {".to_owned(),
             format!("  brokers: [{}],", self.quoted_servers()),
             format!("  ssl: {ssl},"),
             format!(
                 "  sasl: {{ mechanism: {mechanism}, username: {user}, password: {password} }},"
             ),
+            "  requestTimeout: 8000,".to_owned(),
             "};".to_owned(),
-        ]
+        ];
+        if let Some(url) = self.registries.first() {
+            lines.extend([
+                "module.exports.registry = {".to_owned(),
+                format!("  host: {},", quoted(url)),
+                format!("  auth: {{ username: {user}, password: {password} }},"),
+            ]);
+            if self.ca_file.is_some() && url.starts_with("https:") {
+                lines.push(
+                    "  agent: new (require(\"node:https\").Agent)(module.exports.ssl),".to_owned(),
+                );
+            }
+            lines.push("};".to_owned());
+        }
+        lines
     }
 
     /// The command that saves the connection as the default profile.
@@ -279,6 +337,7 @@ mod tests {
             mechanism: "SCRAM-SHA-512",
             user: "shop",
             password: "a\"b\\é",
+            registries: &["https://a:8081".to_owned()],
         };
         let texts =
             [Format::Java, Format::Python, Format::Chronik].map(|format| settings.text(format));
@@ -289,6 +348,12 @@ mod tests {
             ssl.truststore.location=/prod/ca.pem
             sasl.mechanism=SCRAM-SHA-512
             sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="shop" password="a\\"b\\\\\u00e9";
+            request.timeout.ms=8000
+            socket.connection.setup.timeout.ms=3000
+            schema.registry.url=https://a:8081
+            basic.auth.credentials.source=SASL_INHERIT
+            schema.registry.ssl.truststore.type=PEM
+            schema.registry.ssl.truststore.location=/prod/ca.pem
             cluster = {
                 "bootstrap.servers": "a:9092,b:9092",
                 "security.protocol": "SASL_SSL",
@@ -296,6 +361,13 @@ mod tests {
                 "sasl.mechanism": "SCRAM-SHA-512",
                 "sasl.username": "shop",
                 "sasl.password": "a\"b\\é",
+                "socket.timeout.ms": "10000",
+                "request.timeout.ms": "5000",
+            }
+            registry = {
+                "url": "https://a:8081",
+                "basic.auth.user.info": "shop:a\"b\\é",
+                "ssl.ca.location": "/prod/ca.pem",
             }
             CHRONIK_SASL_PASSWORD='a"b\é' chronik profile set shop --use --save-password \
                 --bootstrap a:9092,b:9092 --tls-ca /prod/ca.pem \

@@ -6,12 +6,12 @@ use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 
+use chronik_access::parse_principal;
 use chronik_client::{Client, DelegationToken};
 use chronik_types::Principal;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::super::acl::parse_principal;
 use super::super::cluster::{self, explain};
 use super::super::output::{self, table};
 use super::super::time::parse_duration;

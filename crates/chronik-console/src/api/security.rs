@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
+use chronik_access::{
+    check_deletion, check_new_acl, check_new_user, delete_credentials, remove_rights,
+};
 use chronik_client::{QuotaEntity, ScramMechanism, Secret};
 use chronik_controller::acl::{
     self, AclOperation, PatternType, Permission, ResourceType, Role, WILDCARD, client_operations,
@@ -36,9 +39,27 @@ struct Password {
     password: String,
 }
 
+pub(super) async fn create_user(call: &Call) -> Outcome {
+    let name = call.name()?;
+    if call.cluster.client.users().await?.contains_key(&name) {
+        let text = format!("user {name} already exists; change its password instead");
+        return Err(ApiError::new(
+            StatusCode::CONFLICT,
+            ErrorCode::DuplicateResource.name(),
+            text,
+        ));
+    }
+    set_user(call).await
+}
+
 /// Sets the password for every SCRAM mechanism, so that no old password remains.
 pub(super) async fn set_user(call: &Call) -> Outcome {
     let name = call.name()?;
+    if let Err(why) = check_new_user(&name)
+        && !call.cluster.client.users().await?.contains_key(&name)
+    {
+        return Err(ApiError::invalid(why));
+    }
     let body: Password = call.body()?;
     if body.password.is_empty() {
         return Err(ApiError::invalid("the password is empty"));
@@ -66,15 +87,11 @@ pub(super) async fn delete_user(call: &Call) -> Outcome {
         let text = format!("user {name} does not exist");
         return Err(ApiError::new(StatusCode::NOT_FOUND, code.name(), text));
     };
-    for mechanism in credentials.into_keys() {
-        match client.delete_credential(&name, mechanism).await {
-            // The credential may already be gone: deleting an earlier credential also deletes the user's credential for
-            // any disabled mechanism.
-            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
-            deleted => deleted?,
-        }
-    }
-    Ok(json!({}))
+    let caller = call.user.principal().as_str().strip_prefix("User:");
+    check_deletion(&name, caller).map_err(ApiError::invalid)?;
+    let removed = remove_rights(client, &name).await?;
+    delete_credentials(client, &name, &Vec::from_iter(credentials.into_keys())).await?;
+    Ok(json!({ "acls": removed.acls, "quotas": removed.quotas, "warnings": removed.warnings }))
 }
 
 pub(super) async fn acls(call: &Call) -> Outcome {
@@ -112,8 +129,15 @@ struct Acl {
 }
 
 pub(super) async fn create_acls(call: &Call) -> Outcome {
-    call.cluster.client.create_acls(&bindings(call)?).await?;
+    add_acls(call, &bindings(call)?).await?;
     Ok(json!({}))
+}
+
+async fn add_acls(call: &Call, bindings: &[AclBinding]) -> Result<(), ApiError> {
+    for acl in bindings.iter().cloned().filter_map(acl::Acl::from_binding) {
+        check_new_acl(&acl).map_err(ApiError::invalid)?;
+    }
+    Ok(call.cluster.client.create_acls(bindings).await?)
 }
 
 /// A preset of `chronik acl add`.
@@ -209,7 +233,7 @@ pub(super) async fn create_preset(call: &Call) -> Outcome {
         .iter()
         .map(acl::Acl::binding)
         .collect();
-    call.cluster.client.create_acls(&bindings).await?;
+    add_acls(call, &bindings).await?;
     Ok(json!({ "added": bindings.len() }))
 }
 

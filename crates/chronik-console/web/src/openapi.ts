@@ -877,6 +877,13 @@ export const routes = {
     }),
   },
   "GET /users": { summary: "List SCRAM users", response: items(object({ name: string, mechanisms: array(string) })) },
+  "POST /users": {
+    summary: "Create a user; 409 if it exists",
+    query: "name",
+    change: true,
+    body: object({ password: string }),
+    response: nothing,
+  },
   "PUT /users": {
     summary: "Create a user or set its password",
     query: "name",
@@ -884,7 +891,12 @@ export const routes = {
     body: object({ password: string }),
     response: nothing,
   },
-  "DELETE /users": { summary: "Delete a user", query: "name", change: true, response: nothing },
+  "DELETE /users": {
+    summary: "Delete a user, with its ALLOW ACLs and quotas",
+    query: "name",
+    change: true,
+    response: object({ acls: number, quotas: number, warnings: array(string) }),
+  },
   "GET /acls": { summary: "List ACLs", response: items(acl) },
   "POST /acls": { summary: "Create ACLs", change: true, body: items(acl), response: nothing },
   "DELETE /acls": { summary: "Delete exactly these ACLs", change: true, body: items(acl), response: nothing },

@@ -286,6 +286,7 @@ test("markup in names and values stays text on every page", async () => {
   await tab.click("Add ACL");
   await page.locator("dialog [name=preset]").selectOption("custom");
   await page.getByLabel("Read", { exact: true }).check();
+  await page.locator("dialog [name=type]").selectOption("GROUP");
   await tab.fill({ principal: `User:${MARKUP}`, resource: MARKUP });
   await tab.shoot("add-acl");
   await tab.submit();

@@ -6,6 +6,7 @@ mod records;
 mod schemas;
 mod sessions;
 mod storage;
+mod users;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -86,6 +87,28 @@ impl Browser {
 fn column(list: &Value, key: &str) -> Value {
     let items = list.as_array().unwrap().iter();
     items.map(|item| item[key].clone()).collect()
+}
+
+#[test]
+fn an_open_kafka_listener_opens_the_console_to_other_machines_only_in_development() {
+    for (flags, reading) in [
+        (&[][..], "403 REMOTE_NOT_ALLOWED"),
+        (&["--dev"], "200 none"),
+    ] {
+        let dir = data_dir();
+        let mut launcher = Launcher::new(BINARY, dir.path().join("data"));
+        launcher.listen("0.0.0.0:0").args(flags);
+        launcher.args(["--advertise", "127.0.0.1:1", "--create-topic", "orders"]);
+        let node = launcher.start().unwrap();
+        let remote = Browser::new(&node, &[("X-Forwarded-For", "192.0.2.1")]);
+        assert_eq!(remote.error("POST /topics/orders/scan", json!({})), reading);
+        assert!(
+            remote
+                .error("DELETE /topics/orders", Value::Null)
+                .starts_with("403 ")
+        );
+        assert_eq!(remote.send("GET", "/metrics", "").status(), Some(200));
+    }
 }
 
 #[test]

@@ -75,16 +75,15 @@ function Users(): JSX.Element {
     return `Set the password of ${name}`;
   };
   const create = async (fields: Fields): Promise<string> => {
-    const name = fields.text("name");
-    if (query.data?.items.some((user) => user.name === name))
-      throw new Error(`user ${name} exists; change its password instead`);
-    await setPassword(name, fields);
+    const name = fields.text("name").trim();
+    await call("POST /users", { name, body: { password: fields.text("password") } });
+    query.reload();
     return `Created user ${name}`;
   };
   const remove = async (name: string): Promise<string> => {
-    await call("DELETE /users", { name });
+    const { warnings } = await call("DELETE /users", { name });
     query.reload();
-    return `Deleted user ${name}`;
+    return [`Deleted user ${name}`, ...warnings].join("; ");
   };
   const columns: Column<Item<"GET /users">>[] = [
     { label: "User", kind: "wide", value: (user) => user.name, cell: (user) => <strong>{user.name}</strong> },
@@ -114,7 +113,7 @@ function Users(): JSX.Element {
             confirm={name}
             submit={() => remove(name)}
           >
-            <p>Its connections are closed. Its ACLs and quotas remain.</p>
+            <p>Its connections are closed. The ACLs that allow it something are removed, and so are its quotas.</p>
           </Action>
         </>
       ),

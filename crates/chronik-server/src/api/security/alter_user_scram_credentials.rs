@@ -3,12 +3,12 @@
 //! Behaviour: this node derives the stored keys, so the salted password never leaves the node. As in Kafka, a request
 //! may name each user only once. Unlike in Kafka, a change may also delete the user's credential for the other SCRAM
 //! mechanism. This happens if that credential would keep a revoked password valid: see [`leftovers`]. A restore sends
-//! the stored keys directly, in Chronik's own tagged fields.
+//! the stored keys directly, in Chronik's own tagged fields. The last admin cannot delete its last credential.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use chronik_controller::acl::AclOperation;
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
     AlterScramCredentials, ApiError, Capability, ItemResult, MAX_RECORDS_PER_USER_REQUEST,
     ScramAlteration, ScramMechanism,
@@ -17,6 +17,7 @@ use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse as Response, AlterUserScramCredentialsResult as UserResult,
 };
+use chronik_security::audit::Caller;
 use chronik_security::sasl::keys;
 use chronik_settings::sasl::Mechanism;
 use chronik_types::{CollectBTree, ErrorCode, Principal};
@@ -108,6 +109,10 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
     // last, so that nothing is deleted when the new password is refused.
     let before = leftovers(context, &alterations, false);
     let mut after = leftovers(context, &alterations, true);
+    if deletes_last_admin(context, alterations.iter().chain(&before)) {
+        let text = "This is the last admin with a password; create another one first.";
+        return Err(ApiError::new(ErrorCode::PolicyViolation, text));
+    }
     if !before.is_empty() {
         submit(context, before).await?;
     }
@@ -121,6 +126,54 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         submit(context, after).await?;
     }
     Ok(results)
+}
+
+/// Whether the caller deletes a credential of its own, and no user with a password could alter the cluster afterwards.
+/// A deletion of other users is safe, because the caller stays an admin.
+fn deletes_last_admin<'a>(
+    context: &Context,
+    alterations: impl Iterator<Item = &'a ScramAlteration>,
+) -> bool {
+    let deleted: BTreeSet<_> = alterations
+        .filter(|alteration| alteration.credential.is_none())
+        .filter_map(|deletion| Some((deletion.user.as_str(), deletion.mechanism?)))
+        .collect_btree();
+    if deleted
+        .iter()
+        .all(|(user, _)| context.principal != Principal::user(user))
+    {
+        return false;
+    }
+    let sasl = &context.node.config.sasl;
+    let image = context.node.image();
+    let stored = image.credentials();
+    let logs_in = |user: &str, mechanism| {
+        let mut listeners = sasl.listeners.values();
+        !deleted.contains(&(user, mechanism))
+            && listeners.any(|listener| {
+                sasl.password_mechanisms(listener, stored, user)
+                    .contains(&mechanism)
+            })
+    };
+    let is_admin = |user: &str| {
+        let principal = &Principal::user(user);
+        let caller = Caller {
+            principal,
+            ..context.caller()
+        };
+        context
+            .node
+            .may(caller, AclOperation::Alter, Resource::CLUSTER)
+    };
+    let has_stored_admin = ScramMechanism::ALL.into_iter().any(|mechanism| {
+        let mut users = stored.users(mechanism);
+        users.any(|(user, _)| logs_in(user, mechanism) && is_admin(user))
+    });
+    let mut configured = sasl
+        .listeners
+        .values()
+        .flat_map(|listener| listener.plain_users.keys());
+    !has_stored_admin && !configured.any(|user| is_admin(user))
 }
 
 /// Finds the credentials that would keep a revoked password valid, and returns the changes that delete them. When the

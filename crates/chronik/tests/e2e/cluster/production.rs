@@ -41,7 +41,8 @@ chronik cluster status --wait-healthy 60s --nodes 3
 chronik security check
 chronik topic create orders
 chronik user create shop --producer --consumer --topic orders --group shop --print java >shop.properties
-chmod 600 shop.properties
+test $(stat -c %a shop.properties) = 600
+grep -q "^schema.registry.url=https://$net" shop.properties
 echo '"string"' | chronik schema register orders-value -
 chronik schema list --command-config shop.properties
 echo first | chronik produce orders --command-config shop.properties
@@ -64,6 +65,40 @@ chronik cluster status --command-config shop.properties 2>&1 | fails grep author
             "NOT healthy",
             "the authorizer (authorizer.class.name) is disabled on node 2 but enabled on nodes 1, 3",
             "\nsecurity_settings_differ (nodes",
+        ],
+    );
+}
+
+#[test]
+fn generated_names_and_variables_work_as_given_and_no_secret_is_exposed() {
+    let script = r#"
+umask 022
+fails chronik cluster init --dir other kafka_1
+echo 'AZURE_STORAGE_CONNECTION_STRING=AccountName=a;AccountKey=b$c==' >bucket.env
+chronik cluster init --dir prod localhost. --environment bucket.env
+chronik cluster init --dir prod localhost --environment bucket.env
+(. prod/localhost/environment && echo "[$AZURE_STORAGE_CONNECTION_STRING]")
+fails chronik cluster init --dir prod localhost,kafka.example
+rm prod/localhost/node.pem
+chronik cluster init --dir prod localhost,kafka.example
+chronik cluster init --dir prod localhost,kafka.example
+fails chronik start --dev --set listener.name.a.ssl.key.password=hidden
+printf 'log.dirs=/var/lib/a\ndelegation.token.secret.key=hidden\n' >server.properties
+chronik config import server.properties >chronik.toml
+echo "mode $(stat -c %a chronik.toml)"
+"#;
+    check(
+        script,
+        &[
+            "Java's TLS refuses a host name with an underscore",
+            "https://localhost:9080/",
+            "nothing was changed",
+            "[AccountName=a;AccountKey=b$c==]",
+            "does not name kafka.example",
+            "Wrote the cluster",
+            "nothing was changed",
+            "the variable CHRONIK_LISTENER_NAME_A_SSL_KEY_PASSWORD",
+            "mode 600",
         ],
     );
 }

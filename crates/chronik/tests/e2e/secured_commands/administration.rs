@@ -131,7 +131,7 @@ fn acls_are_added_checked_and_removed() {
         chronik: write does not apply to --group, whose operations are read, delete, describe, describe-configs, alter-configs
         [exit 2]
         $ acl add --principal alice --operation read --topic shop.*
-        chronik: no topic can match shop.*: pass '*' alone for all topics, or a prefix without '*' and --prefixed
+        chronik: the ACL of User:alice on shop.* could match no request: no topic has * in its name; use a prefix without it, or the literal name *
         [exit 2]
         $ acl list --topic shop.secret
         RESOURCE  NAME         PATTERN   PRINCIPAL   HOST  OPERATION  PERMISSION

@@ -42,3 +42,53 @@ fn an_administrator_is_warned_before_it_locks_itself_out() {
     assert!(!remove("bob").contains("locks out"));
     assert!(remove("alice").contains("locks out User:alice"));
 }
+
+#[test]
+fn a_deleted_user_leaves_only_its_denies_and_the_acls_that_close_a_resource() {
+    for (allows_everyone, printed, left) in [
+        (false, "deleted user alice, 2 ACLs and 1 quota\n", 1),
+        (
+            true,
+            "deleted user alice, 1 ACL and 1 quota\nchronik: warning: its ACLs on topic own stay",
+            2,
+        ),
+    ] {
+        let node = Secured::start(&format!("allow.everyone.if.no.acl.found={allows_everyone}"));
+        let admin = |line: &str| node.ok(&format!("{line} --bootstrap @OPEN"));
+        admin("acl add --principal alice --operation read --topic own --topic shared");
+        admin("acl add --principal alice --operation read --topic secret --deny");
+        admin("acl add --principal alice2 --operation read --topic shared");
+        admin("quota set --user alice --client-id etl producer_byte_rate=1MB");
+        admin("quota set --user alice2 producer_byte_rate=1MB");
+        let deleted = admin("user delete alice --yes");
+        assert!(deleted.starts_with(printed), "{deleted}");
+        let acls = admin("acl list");
+        assert_eq!(acls.matches("User:alice ").count(), left, "{acls}");
+        assert!(
+            acls.contains("DENY") && acls.contains("User:alice2"),
+            "{acls}"
+        );
+        assert_eq!(admin("quota list").matches("alice").count(), 1);
+    }
+}
+
+#[test]
+fn the_last_admin_cannot_be_deleted() {
+    let node = Secured::start("");
+    let admin = |line: &str| node.ok(&format!("{line} --bootstrap @OPEN"));
+    let alice = |line: &str| node.run(&format!("{line} {ALICE}"));
+    admin("acl add --principal alice --role admin");
+    admin("user create bob --password-file alice.secret");
+    assert!(
+        alice("user delete alice --yes")
+            .1
+            .contains("cannot delete itself")
+    );
+    let credentials = "user delete alice --yes --mechanism SCRAM-SHA-256 --mechanism SCRAM-SHA-512";
+    let (code, refusal) = alice(credentials);
+    assert!(code == 1 && refusal.contains("last admin"), "{refusal}");
+    assert_eq!(alice("acl add --principal bob --role admin").0, 0);
+    alice("user delete alice --yes --mechanism SCRAM-SHA-256");
+    alice("user delete alice --yes --mechanism SCRAM-SHA-512");
+    assert!(!admin("user list").contains("alice"));
+}

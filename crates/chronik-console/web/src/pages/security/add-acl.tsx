@@ -36,12 +36,12 @@ async function addOperations(fields: Fields): Promise<number> {
   const resource_type = fields.text("type");
   const items = fields.all("operation").map((operation) => ({
     principal: principalOf(fields),
-    host: fields.text("host"),
+    host: fields.text("host").trim(),
     permission: fields.text("permission") as Acl["permission"],
     operation,
     resource_type,
     pattern_type: fields.text("pattern") as Acl["pattern_type"],
-    resource: resource_type === "CLUSTER" ? "kafka-cluster" : fields.text("resource"),
+    resource: resource_type === "CLUSTER" ? "kafka-cluster" : fields.text("resource").trim(),
   }));
   if (items.length === 0) throw new Error("choose at least one operation");
   await call("POST /acls", { body: { items } });
