@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use chronik_log::{AppendError, VerificationGuard};
+use chronik_variants::BrokenVariant;
 
 use crate::broker::Broker;
 use crate::broker::refused_batches::{IN_FLIGHT_MAX, RETRY_FROM_OLDEST, SequencedBatch};
@@ -82,6 +83,7 @@ pub(crate) async fn append_batch(
                 && let Some(gap) = batch.gap()
                 && !log.has_producer(batch.producer_id())
                 && !node.refusals.batches.is_oldest(&batch)
+                && !BrokenVariant::FirstBatchOvertaken.is_active()
             {
                 earlier_error = Some(RETRY_FROM_OLDEST);
                 return Err(gap);

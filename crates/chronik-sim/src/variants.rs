@@ -106,6 +106,7 @@ pub const CASES: &[Case] = &[
     case("arrival-ignored", BrokenVariant::ArrivalIgnored, Scenario::Slips, 20),
     case("empty-replica-elected", BrokenVariant::EmptyReplicaElected, Scenario::Slips, 20),
     case("late-end-txn-served", BrokenVariant::LateEndTxnServed, Transactions, 60),
+    case("first-batch-overtaken", BrokenVariant::FirstBatchOvertaken, Scenario::Slips, 20),
     case("restore-tears-transactions", BrokenVariant::RestoreTearsTransactions, Scenario::Slips, 40),
     case("elects-without-log-ends", BrokenVariant::ElectsWithoutLogEnds, Scenario::LostTail, 40),
     case("committed-forgotten", BrokenVariant::CommittedForgotten, Scenario::LostTail, 20),

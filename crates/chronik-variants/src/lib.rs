@@ -53,6 +53,8 @@ pub enum BrokenVariant {
     ArrivalIgnored,
     /// An EndTxn of the first protocol is served although its client has repeated it on a newer connection.
     LateEndTxnServed,
+    /// A new leader stores a producer's second batch, although the first was lost with the previous leader.
+    FirstBatchOvertaken,
     /// A partition's only replica is elected although its node has started with an empty directory.
     EmptyReplicaElected,
     /// A restore ends each partition by itself, so that a transaction can be restored in part.
