@@ -1,7 +1,7 @@
 //! The settings with which an application connects as a user, for each client of `docs/connect.md`.
 //!
 //! The listener, the CA's file and the mechanism are those of the command's own connection, which is known to work.
-//! The timeouts make a client leave a host that has died without closing its connections within 15 s.
+//! The timeouts make a client leave a host that has died without closing its connections.
 
 use chronik_client::{Client, ScramMechanism, Secret};
 use chronik_io::text::decode_config;
@@ -236,6 +236,7 @@ impl<'a> ClientSettings<'a> {
                 "{dial}\t\tkgo.SASL({package}.Auth{{User: {user}, Pass: {password}}}.{method}()),"
             ),
             "\t\tkgo.DialTimeout(3 * time.Second),".to_owned(),
+            "\t\tkgo.MetadataMinAge(time.Second),".to_owned(),
             "\t\tkgo.ProduceRequestTimeout(5 * time.Second),".to_owned(),
             "\t\tkgo.RequestTimeoutOverhead(3 * time.Second),".to_owned(),
             "\t}\n}".to_owned(),
@@ -261,8 +262,10 @@ impl<'a> ClientSettings<'a> {
             format!(
                 "  sasl: {{ mechanism: {mechanism}, username: {user}, password: {password} }},"
             ),
-            "  requestTimeout: 8000,".to_owned(),
+            "  requestTimeout: 6500,".to_owned(),
             "};".to_owned(),
+            // After a request has timed out, KafkaJS looks for a new leader only if its metadata is this old.
+            "module.exports.producer = { metadataMaxAge: 3000 };".to_owned(),
         ];
         if let Some(url) = self.registries.first() {
             lines.extend([
