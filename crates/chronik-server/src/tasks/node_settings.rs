@@ -37,7 +37,10 @@ pub(crate) async fn share(node: Arc<Broker>) {
             // The next image shows whether the request has succeeded.
             let _ = node.submit(request, TIMEOUT_MS).await;
         }
-        let _ = tokio::time::timeout(RETRY, images.changed()).await;
+        // The images end when the metadata log fails, and the node then stops.
+        if let Ok(Err(_)) = tokio::time::timeout(RETRY, images.changed()).await {
+            break;
+        }
     }
     std::future::pending().await
 }
