@@ -119,13 +119,11 @@ impl Draft {
             return Resumed::Continued(draft);
         };
         let agrees = |entry: &Entry| {
+            // A replica that fetched a compacted log may not know the first epoch. It knows all later ones, because
+            // compaction keeps their first batches.
             let epoch = epoch_at(entry.end.plus(-1));
-            // In the compacted part of the log, accept an older epoch too. A replica that fetched a compacted log does
-            // not know the epochs whose batches were all removed.
-            let may_be_unknown = entry.end <= log.cleaned;
             entry.end <= log.end
-                && (epoch == Some(entry.last_epoch)
-                    || (may_be_unknown && epoch < Some(entry.last_epoch)))
+                && epoch.map_or(entry.end <= log.cleaned, |epoch| epoch == entry.last_epoch)
         };
         if last.end <= log.start || agrees(last) {
             return Resumed::Continued(draft);

@@ -84,20 +84,21 @@ fn a_shorter_log_leaves_the_manifest_alone_until_it_has_other_records() {
 }
 
 #[test]
-fn only_a_compacted_log_may_lack_the_epoch_of_the_last_batch() {
-    let epochs = [(1, 0), (3, 25)];
+fn only_a_compacted_log_may_lack_the_epoch_of_the_last_batch_and_none_may_have_another() {
+    let epochs = [(3, 25)];
     assert!(matches!(resume(&log(0, 30), &epochs), Resumed::Diverged(_)));
     let uncleaned = compacted(30, 0);
     assert!(matches!(resume(&uncleaned, &epochs), Resumed::Diverged(_)));
-    let cleaned = Offset::new(25);
-    let resumed = resume(
-        &LogView {
-            cleaned,
-            ..uncleaned
-        },
-        &epochs,
-    );
-    assert!(matches!(resumed, Resumed::Continued(_)));
+    let cleaned = LogView {
+        cleaned: Offset::new(25),
+        ..uncleaned
+    };
+    assert!(matches!(resume(&cleaned, &epochs), Resumed::Continued(_)));
+    // Seed 80009 of the `backup` scenario: a replica with more records of epoch 1 is elected uncleanly, and compacts.
+    assert!(matches!(
+        resume(&cleaned, &[(1, 0), (3, 25)]),
+        Resumed::Diverged(_)
+    ));
 }
 
 #[test]
