@@ -130,7 +130,7 @@ impl BackupClients {
         let recorder = &self.clients.recorder;
         let mut outcome = Ok(());
         for _ in 0..ATTEMPTS {
-            outcome = Box::pin(self.restore(at)).await;
+            outcome = Box::pin(self.restore(at, is_whole)).await;
             recorder.note(format_args!("the restore at {at:?} ends with {outcome:?}"));
             if outcome.is_ok() {
                 break;
@@ -170,7 +170,7 @@ impl BackupClients {
         Ok(())
     }
 
-    async fn restore(&self, at: Option<Timestamp>) -> Result<(), String> {
+    async fn restore(&self, at: Option<Timestamp>, is_last: bool) -> Result<(), String> {
         let options = RestoreOptions {
             selection: Selection {
                 names: Some(BTreeSet::from([TOPIC.to_owned()])),
@@ -178,8 +178,9 @@ impl BackupClients {
             },
             rename: Some(RESTORED.to_owned()),
             // The restored topic gets two replicas, because the fault schedule destroys disks only while all topics
-            // have several replicas.
-            replication_factor: Some(2),
+            // have several replicas. The last restore follows all faults, and the operator may have left only one node
+            // that takes replicas.
+            replication_factor: Some(if is_last { 1 } else { 2 }),
             ..RestoreOptions::default()
         };
         let store = self.store.for_clients();
