@@ -510,32 +510,49 @@ impl Clients {
     }
 
     async fn write_once(&self, client: &Client, process: u32) {
-        let producer = match Producer::new(client.clone(), ProducerOptions::default()).await {
+        let mut options = ProducerOptions::default();
+        let mut attempts = 1;
+        // A retry after the producer state has expired would write a duplicate, so each attempt gets a new value.
+        if self.settings.producer_expiration_ms.is_some() {
+            options.idempotent = false;
+            options.delivery_timeout = Duration::ZERO;
+            attempts = 100;
+        }
+        let producer = match Producer::new(client.clone(), options).await {
             Ok(producer) => producer,
             Err(error) => {
                 let text = format!("no producer id after the faults: {error}");
                 return self.recorder.violation(text);
             }
         };
-        for (number, partition) in (0..).zip(partitions()) {
-            let value = Value(u64::from(process) << 32 | number);
-            let invoked = self.recorder.stamp();
-            let record = ProducerRecord {
-                value: Some(content(value, 0)),
-                ..ProducerRecord::default()
-            };
-            let result = match producer.send(TOPIC, Some(partition), record).await {
-                Ok(delivery) => delivery.await,
-                Err(cause) => Err(SendError {
-                    cause,
-                    maybe_written: false,
-                }),
-            };
-            if let Err(error) = &result {
-                let text = format!("no write after the faults: {error}");
-                self.recorder.violation(text);
+        let mut number = 0;
+        for partition in partitions() {
+            for attempt in 1..=attempts {
+                let value = Value(u64::from(process) << 32 | number);
+                number += 1;
+                let invoked = self.recorder.stamp();
+                let record = ProducerRecord {
+                    value: Some(content(value, 0)),
+                    ..ProducerRecord::default()
+                };
+                let result = match producer.send(TOPIC, Some(partition), record).await {
+                    Ok(delivery) => delivery.await,
+                    Err(cause) => Err(SendError {
+                        cause,
+                        maybe_written: false,
+                    }),
+                };
+                let is_written = result.is_ok();
+                if let Some(error) = result.as_ref().err().filter(|_| attempt == attempts) {
+                    let text = format!("no write after the faults: {error}");
+                    self.recorder.violation(text);
+                }
+                record_send(&self.recorder, process, invoked, partition, value, result);
+                if is_written {
+                    break;
+                }
+                sleep(Duration::from_millis(200)).await;
             }
-            record_send(&self.recorder, process, invoked, partition, value, result);
         }
     }
 }

@@ -174,8 +174,8 @@ impl Watch {
     /// memory.
     pub(crate) fn was_led_uncleanly(&self, (topic, partition): Partition) -> bool {
         // Search all images, because `unclean_epoch` is cleared once all replicas follow the new leader, which may
-        // happen before the next check.
-        self.images.values().any(|image| {
+        // happen before the next check. A node's replicas act on the committed image before the node publishes it.
+        self.images.values().chain(&self.committed).any(|image| {
             let topic = image.topic_by_id(topic);
             let state = topic.and_then(|topic| topic.partition(partition));
             state.is_some_and(|state| state.unclean_epoch.is_some())
