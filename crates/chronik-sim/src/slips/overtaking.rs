@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chronik_client::{Client, ClientError, Connection, NewTopic};
+use chronik_client::Connection;
 use chronik_controller::MetadataImage;
 use chronik_protocol::generated::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
@@ -12,7 +12,8 @@ use chronik_protocol::{BatchBuilder, Codec, ProducerStamp};
 use chronik_types::{ErrorCode, NodeId};
 use tokio::time::sleep;
 
-use super::{NOW_MS, PARTITION, TOPIC};
+use super::{NOW_MS, PARTITION};
+use crate::clients::TOPIC;
 use crate::steered::Nodes;
 use crate::world::Stuck;
 
@@ -20,12 +21,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 pub(super) fn run_steps(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
     nodes.start_all()?;
-    let addresses = nodes.addresses();
-    nodes.run_client("the topic is not created", async move {
-        while !matches!(create_topic(&addresses).await, Ok(true)) {
-            sleep(RETRY).await;
-        }
-    })?;
+    nodes.make_topic()?;
     nodes.until_all_show("the topic is not known", |image| leader(image).is_some())?;
     let old = leader(&*nodes.until_healthy()?).expect("the cluster is healthy");
     nodes.kill(old);
@@ -59,20 +55,6 @@ pub(super) fn run_steps(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
 
 fn leader(image: &MetadataImage) -> Option<NodeId> {
     image.topic(TOPIC)?.partition(PARTITION)?.leader
-}
-
-/// Returns whether the topic exists afterwards.
-async fn create_topic(addresses: &[String]) -> Result<bool, ClientError> {
-    let client = Client::connect(addresses).await?;
-    let topic = NewTopic {
-        name: TOPIC.to_owned(),
-        partitions: Some(1),
-        replication_factor: Some(3),
-        configs: Vec::new(),
-    };
-    // An earlier attempt may have created it.
-    let _ = client.create_topic(&topic).await;
-    client.has_topic(TOPIC).await
 }
 
 /// Sends a batch of one record, and returns the response's error code.
