@@ -33,13 +33,16 @@ class Helm:
         env = {"PATH": os.environ["PATH"], "HOME": str(self.dir)}
         return run("helm", "--kubeconfig", self.kubeconfig, "--namespace", self.namespace, *args, env=env, timeout=360)
 
-    def render(self, *args: str, values: str = "", kind: str | None = None) -> list[dict[str, Any]]:
-        """The objects of the release `log`."""
+    def render(
+        self, *args: str, values: str = "", kind: str | None = None, is_bare: bool = False
+    ) -> list[dict[str, Any]]:
+        """The objects of the release `log`. Unless it `is_bare`, the chart generates no keys or passwords."""
         converter = self.dir / "converter"
         (converter / "templates").mkdir(parents=True, exist_ok=True)
         (converter / "Chart.yaml").write_text("{apiVersion: v2, name: converter, version: 1.0.0}")
         (converter / "templates/items.yaml").write_text(TO_JSON)
-        (converter / "rendered.yaml").write_text(self.run("template", "log", CHART, *args, values=values))
+        off = [] if is_bare else ["--set=tls.enabled=false", "--set=auth.enabled=false"]
+        (converter / "rendered.yaml").write_text(self.run("template", "log", CHART, *off, *args, values=values))
         items = json.loads(self.run("template", converter).strip().splitlines()[-1])["items"]
         return [item for item in items if item and kind in (None, item["kind"])]
 

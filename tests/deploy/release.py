@@ -23,6 +23,7 @@ VALUES = {
     "resources": {"requests": {"cpu": "100m"}, "limits": {"cpu": 2}},
     "persistence": {"storageClass": "growing"},
 }
+OPEN = {"tls": {"enabled": False}, "auth": {"enabled": False}}
 ROLLOUT_SECONDS = 400
 NUMBERS = itertools.count(1)
 
@@ -76,7 +77,7 @@ class Release(Case):
             return ""
 
     def install(self, values: dict[str, Any], *flags: str, chart: Path = CHART) -> None:
-        self.helm.run("install", "log", chart, *flags, values=json.dumps(VALUES | values))
+        self.helm.run("install", "log", chart, *flags, values=json.dumps(VALUES | OPEN | values))
 
     def upgrade(self, *pairs: str) -> str:
         return self.helm.run("upgrade", "log", CHART, "--reuse-values", *(f"--set={pair}" for pair in pairs))

@@ -174,11 +174,11 @@ class Values(Case):
 
     def test_a_likely_mistake_is_refused_with_its_remedy(self) -> None:
         for values, remedy in {
-            "external: {enabled: true}": "set auth.existingSecret",
+            "external: {enabled: true}": "set auth.enabled=true",
             "external: {enabled: true, allowWithoutAuth: true, type: Ingress}": "LoadBalancer or NodePort",
             "{serviceMonitor: {enabled: true}, auth: {existingSecret: a}}": "set serviceMonitor.user",
             "{rack: {enabled: true}, config: {broker.rack: a}}": "remove one of them",
-            "auth: {users: [name: a]}": "needs auth.existingSecret",
+            "auth: {users: [name: a]}": "needs auth.enabled=true",
             "persistence: {size: 20GB}": "as 20Gi",
             "persistence: {size: 1Gi, initialSize: 2G}": "cannot shrink",
             "config: {ssl.key.password: 12345678901234567890}": "put it in quotes",
@@ -192,6 +192,20 @@ class Values(Case):
         }.items():
             with self.subTest(values), self.assertRaisesRegex(AssertionError, remedy):
                 self.helm.render(values=values)
+
+    def test_a_new_release_generates_its_keys_unless_they_could_not_work(self) -> None:
+        secrets = self.helm.render(values="serviceMonitor: {enabled: true}", kind="Secret", is_bare=True)
+        keys = {item["metadata"]["name"].removeprefix("log-chronik-"): sorted(item["data"]) for item in secrets}
+        self.assertEqual(keys["generated-users"], ["admin", "prometheus"])
+        self.assertEqual(keys["generated-tls"], ["ca.crt", "tls.crt", "tls.key"])
+        named = self.helm.render(values="external: {enabled: true, host: $(POD_NAME).example}", is_bare=True)
+        self.assertIn("log-chronik-2.example", str([item["metadata"] for item in named]))
+        for values, remedy in {
+            "external: {enabled: true}": "set external.host",
+            "clusterSecret: {existingSecret: a}": "a tool that only renders the chart",
+        }.items():
+            with self.subTest(values), self.assertRaisesRegex(AssertionError, remedy):
+                self.helm.render(values=values, is_bare=True)
 
     def test_openshift_assigns_the_user_of_every_pod(self) -> None:
         values = "{auth: {existingSecret: a, users: [name: b]}, persistence: {size: 2Gi, initialSize: 1Gi}}"

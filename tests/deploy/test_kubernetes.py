@@ -8,10 +8,11 @@ import urllib.request
 from functools import partial
 from typing import Any
 
+import ports
 from control_plane import HOST
 from helm import CHART, certificates
 from kubelet import NODE
-from release import Load, Release
+from release import VALUES, Load, Release
 from support import ROOT, run, succeeds, until, version
 
 RELEASE_0_1_0 = "58fd2c22"
@@ -289,6 +290,45 @@ class Kubernetes(Release):
         self.upgrade("replicas=3")
         self.wait_until_healthy(3)
         self.assertEqual(self.api.get(f"{self.core}/services/log-chronik-3-external"), {})
+
+    def test_a_bare_install_is_closed_and_keeps_its_keys(self) -> None:
+        def secret(name: str) -> dict[str, str]:
+            data = self.api.get(f"{self.core}/secrets/log-chronik-generated-{name}").get("data", {})
+            return {key: base64.b64decode(value).decode() for key, value in data.items()}
+
+        def log_in(user: str) -> None:
+            (self.dir / "ca.crt").write_text(secret("tls")["ca.crt"])
+            (self.dir / "password").write_text(secret("users")[user])
+            password = f"--sasl-password-file={self.dir / 'password'}"
+            self.login = [f"--tls-ca={self.dir / 'ca.crt'}", f"--sasl-username={user}", password]
+
+        bare = json.dumps(VALUES | {"schemaRegistry": {"enabled": True}, "preStopWaitSeconds": 0})
+        self.helm.run("install", "log", CHART, values=bare)
+        log_in("admin")
+        self.wait_until_healthy(3)
+        self.assertIn("\nno findings", self.in_pod("security", "check"))
+        self.chronik("produce", ports.TOPIC, stdin=ports.RECORD)
+        listening = ports.listening(run("pgrep", "--oldest", "--exact", "chronik").strip())
+        self.assertEqual(listening, {8081, 9080, 9092, 9192})
+        self.assertEqual(ports.exposing(self.pod(0)["status"]["podIP"], listening), set())
+
+        before = (secret("tls"), secret("users")["admin"])
+        self.upgrade("auth.users[0].name=shop,auth.users[0].acls[0]={--producer,--topic,greetings}")
+        self.helm.run("uninstall", "log", "--wait")
+        until("the pods are gone", lambda: not self.api.get(f"{self.core}/pods")["items"])
+        self.helm.run("install", "log", CHART, values=bare)
+        self.assertEqual((secret("tls"), secret("users")["admin"]), before)
+        self.wait_until_healthy(3)
+        log_in("shop")
+        self.chronik("produce", ports.TOPIC, stdin="from the shop")
+
+    def test_an_open_release_stays_open_in_an_upgrade_without_its_values_and_can_be_closed(self) -> None:
+        self.install({"replicas": 1})
+        self.helm.run("upgrade", "log", CHART, values=json.dumps(VALUES | {"replicas": 1}))
+        self.wait_until_healthy(1)
+        self.upgrade("tls.enabled=true", "auth.enabled=true")
+        self.wait_for_pods(1)
+        self.assertIn("\nno findings", self.in_pod("security", "check"))
 
     def test_an_acl_that_leaves_the_applied_file_is_removed(self) -> None:
         self.api.create(f"{self.core}/secrets", "passwords", stringData={"admin": "the admin's", "shop": "the shop's"})

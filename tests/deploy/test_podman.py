@@ -5,6 +5,7 @@ import urllib.request
 
 import images
 import podman
+import ports
 import tools
 from podman import Compose
 from support import ROOT, Case, needs, run, until, version
@@ -44,6 +45,40 @@ class Image(Case):
         self.assertEqual(run("kcat", "-C", "-e", "-b", address, "-t", "greetings"), "hello\n")
         run("podman", "stop", node)
         self.assertEqual(run("podman", "inspect", "--format={{.State.ExitCode}}", node), "0\n")
+
+    def start_for_other_hosts(self, *flags: str, variables: tuple[str, ...] = ()) -> tuple[str, str]:
+        """Returns a container that has a record, and its address."""
+        options = [f"--env={variable}" for variable in variables]
+        node = run("podman", "run", "--detach", *options, IMAGE, "start", *flags).strip()
+        self.addCleanup(run, "podman", "rm", "--force", node)
+        run("podman", "exec", node, "chronik", "health", "--wait", "1m")
+        host = run("podman", "inspect", "--format={{.NetworkSettings.IPAddress}}", node).strip()
+        run("podman", "exec", "--interactive", node, "chronik", "produce", ports.TOPIC, input=ports.RECORD)
+        return node, host
+
+    def exposing(self, node: str, host: str) -> set[int]:
+        listening = ports.listening(run("podman", "inspect", "--format={{.State.Pid}}", node).strip())
+        self.assertEqual(listening, {8081, 9080, 9092})
+        return ports.exposing(host, listening)
+
+    def test_only_the_kafka_port_serves_records_to_another_host_unless_it_is_a_development_node(self) -> None:
+        for flags, expected in [([], {9092}), (["--dev"], {9080, 9092})]:
+            node, host = self.start_for_other_hosts("--registry", *flags)
+            run("podman", "exec", node, "chronik", "config", "set", "--broker=1", f"advertised.listeners={host}:9092")
+            self.assertEqual(self.exposing(node, host), expected)
+            for port, path in [(9080, "/metrics"), (9080, "/readyz"), (8081, "/subjects")]:
+                self.assertEqual(ports.request(host, port, path)[0], 200, path)
+
+    def test_with_logins_no_port_serves_records_and_http_takes_no_password_from_another_host(self) -> None:
+        login = ("CHRONIK_ADMIN_PASSWORD=secret", "CHRONIK_SASL_USERNAME=admin", "CHRONIK_SASL_PASSWORD=secret")
+        for variables, status in [(login, 403), ((*login, "CHRONIK_HTTP_ALLOW_PLAINTEXT_LOGINS=true"), 200)]:
+            listener = "--listen=SASL_PLAINTEXT://:9092"
+            node, host = self.start_for_other_hosts("--registry", listener, variables=variables)
+            self.assertEqual(self.exposing(node, host), set())
+            for port, path in [(9080, "/metrics"), (8081, "/subjects")]:
+                self.assertEqual(ports.request(host, port, path, login="admin:secret")[0], status, path)
+            _, records = ports.request(host, 9080, ports.SCAN, login="admin:secret")
+            self.assertEqual(ports.RECORD in records, status == 200)
 
     def test_both_images_take_the_arguments_of_chronik(self) -> None:
         for image in [IMAGE, f"{IMAGE}-shell"]:

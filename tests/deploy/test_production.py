@@ -12,6 +12,7 @@ import threading
 from pathlib import Path
 
 import hosts
+import ports
 import sandbox
 import tools
 from support import ROOT, TIMEOUT, needs, run, succeeds, until
@@ -181,6 +182,18 @@ class WithoutSystemd(Administrator, hosts.PlainHosts):
 
 
 class WithSystemd(Administrator, hosts.SystemdHosts):
+    def test_no_port_of_the_debian_package_serves_records_to_another_host(self) -> None:
+        def check(name: str, expected: set[int]) -> None:
+            listening = ports.listening(run("ip", "netns", "pids", name).split()[0])
+            self.assertEqual(listening, expected)
+            self.assertEqual(ports.exposing(hosts.address(name), listening), set())
+
+        self.on("kafka-1", f"systemctl enable --now chronik; echo {ports.RECORD} | chronik produce {ports.TOPIC}")
+        check("kafka-1", {9080, 9092})
+        self.sh("chronik cluster init --dir prod kafka-2\n" + self.install_folder("prod/kafka-2", "kafka-2"))
+        self.sh(f"chronik topic create {ports.TOPIC}; echo {ports.RECORD} | chronik produce {ports.TOPIC}")
+        check("kafka-2", {8081, 9080, 9092, 9192})
+
     def test_the_page_works_as_written(self) -> None:
         self.run_page()
 

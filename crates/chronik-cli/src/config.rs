@@ -102,6 +102,7 @@ pub(crate) fn check_files(
     user: Option<&ServiceUser>,
     server: &Server,
 ) -> Outcome {
+    found.protect((server.stored_protections)(&found.config))?;
     let warnings = (server.check_files)(&found.config).map_err(usage)?;
     found.remarks.extend(warnings);
     crate::StartupFiles::check(&found.config)?;

@@ -18,6 +18,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use chronik_controller::protections::Protections;
 use chronik_io::ExitCode;
 use chronik_settings::{Kind, NodeConfig, SETTINGS, Setting, Source, check_unknown_restriction};
 use chronik_types::CollectBTree;
@@ -52,6 +53,21 @@ pub(crate) struct Configured {
     pub(crate) in_file: usize,
     /// Warnings about settings that are allowed but should be changed.
     pub(crate) remarks: Vec<String>,
+}
+
+impl Configured {
+    /// Applies the protections of the node's cluster, and adds the warnings about the weaknesses that remain.
+    pub(crate) fn protect(&mut self, cluster: Option<Protections>) -> Result<(), Failure> {
+        let config = &mut self.config;
+        config.protect(cluster).map_err(usage)?;
+        let weaknesses = config.weaknesses(config.has_internal_listener());
+        let mistakes = weaknesses
+            .into_iter()
+            .filter(|weakness| weakness.is_likely_mistake);
+        self.remarks
+            .extend(mistakes.map(|weakness| weakness.message));
+        Ok(())
+    }
 }
 
 /// The clap id of [`file_option`]. It differs from the flag name `--config`, which other commands use for a topic's
@@ -162,15 +178,6 @@ pub(crate) fn read_with_defaults(
     read_secrets(&mut found.config)?;
     let temporary = temporary::check(&found.config).map_err(usage)?;
     found.remarks.extend(temporary);
-    let weaknesses = found
-        .config
-        .weaknesses(found.config.has_internal_listener());
-    let mistakes = weaknesses
-        .into_iter()
-        .filter(|weakness| weakness.is_likely_mistake);
-    found
-        .remarks
-        .extend(mistakes.map(|weakness| weakness.message));
     Ok(found)
 }
 

@@ -35,6 +35,7 @@ mod man;
 mod migrate;
 mod new_files;
 mod node;
+mod open_target;
 pub mod os;
 mod output;
 mod partitions;
@@ -65,6 +66,7 @@ mod version;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use chronik_controller::protections::Protections;
 use chronik_io::ExitCode as Code;
 use chronik_records::{json_line as record_json, time};
 use chronik_settings::NodeConfig;
@@ -83,6 +85,10 @@ pub struct Server {
     pub version: &'static str,
     /// Runs a node until it stops.
     pub run: fn(Start) -> Outcome,
+    /// Reads the cluster's protections from a node's data directory; `None` if it belongs to no cluster yet.
+    pub stored_protections: fn(&NodeConfig) -> Option<Protections>,
+    /// Like `stored_protections`, but requests them from the other nodes if necessary.
+    pub find_protections: fn(&NodeConfig) -> Result<Option<Protections>, Failure>,
     /// Loads the key stores, trust stores and secrets of a configuration as `chronik start` would, and returns
     /// warnings.
     pub check_files: fn(&NodeConfig) -> Result<Vec<String>, String>,

@@ -4,6 +4,8 @@
 //! Each node reports on itself. A node that cannot report counts as a finding, so that the check never passes with an
 //! unchecked node.
 
+mod disable;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -39,15 +41,18 @@ pub(crate) fn command() -> Command {
                 .default_value("30d"),
         );
     Command::new("security")
-        .about("Check how a running cluster is secured")
+        .about("Check how a running cluster is secured, and disable its protections")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(cluster::with_json_and_bootstrap(check))
+        .subcommand(cluster::with_json_and_bootstrap(disable::command()))
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
-    let (_, args) = args.subcommand().expect("clap requires a subcommand");
-    cluster::run(check(args))
+    match args.subcommand().expect("clap requires a subcommand") {
+        ("disable", args) => cluster::run(disable::run(args)),
+        (_, args) => cluster::run(check(args)),
+    }
 }
 
 async fn check(args: &ArgMatches) -> Outcome {
@@ -197,6 +202,13 @@ fn to_text(reports: &[Report], findings: &Findings) -> String {
         let header = ["NODE", "LISTENER", "STORE", "FIRST EXPIRY", "SUBJECT"];
         parts.push(table(&header, &[], certificates));
     }
+    let required = protections(reports);
+    if !required.is_empty() {
+        parts.push(format!(
+            "required of every node: {}",
+            printable(&required.join(", "))
+        ));
+    }
     let lines = findings.iter().map(|((code, message), nodes)| {
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
         let nodes = node_ids(nodes.iter().copied());
@@ -209,6 +221,13 @@ fn to_text(reports: &[Report], findings: &Findings) -> String {
         lines.collect::<Vec<_>>().join("\n")
     });
     parts.join("\n\n")
+}
+
+/// The protections that the cluster requires. A node of an older release reports none.
+fn protections(reports: &[Report]) -> Vec<&str> {
+    let mut lists = reports.iter().map(|report| &report.protections);
+    let names = lists.find(|names| !names.is_empty()).into_iter().flatten();
+    names.map(|name| name.as_str()).collect()
 }
 
 fn to_json(reports: &[Report], findings: &Findings) -> Value {
@@ -243,6 +262,7 @@ fn to_json(reports: &[Report], findings: &Findings) -> Value {
     json!({
         "passed": findings.is_empty(),
         "nodes": nodes.collect::<Value>(),
+        "protections": protections(reports),
         "findings": listed.collect::<Value>(),
     })
 }

@@ -68,14 +68,11 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     } else {
         RawSettings::new()
     };
-    let Configured {
-        mut config,
-        remarks,
-        ..
-    } = config_sources::read_with_defaults(file, args, defaults)?;
+    let mut found = config_sources::read_with_defaults(file, args, defaults)?;
+    let config = &mut found.config;
     // The directory is deleted when this is dropped, after the node has stopped.
     let temporary = if args.get_flag("dev") && config.given("log.dirs").is_none() {
-        Some(use_temporary_directory(&mut config)?)
+        Some(use_temporary_directory(config)?)
     } else {
         None
     };
@@ -91,6 +88,10 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         config.values.insert("chronik.table.url".to_owned(), value);
         config.table_url = Some(StoreUrl::Directory(tables));
     }
+    found.protect((server.find_protections)(&found.config)?)?;
+    let Configured {
+        config, remarks, ..
+    } = found;
     let summary = Summary::new(args, &config, temporary.is_some());
     (server.run)(Start {
         files: StartupFiles::of(&config, args.get_flag("dev"), temporary.is_some())?,

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use chronik_access::{
     RemovedRights, check_deletion, check_new_user, delete_credentials, remove_rights,
 };
-use chronik_client::{Client, ClientOptions, ScramCredentials, ScramMechanism, Secret};
+use chronik_client::{Client, ClientOptions, Sasl, ScramCredentials, ScramMechanism, Secret};
 use chronik_controller::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
 use chronik_security::sasl::keys;
 use chronik_types::words::{counted, shell_word, some_of};
@@ -91,7 +91,12 @@ pub(crate) fn command() -> Command {
             .args(&password)
             .arg(mechanism(
                 "Credential to set [default: those that the user has]",
-            )),
+            ))
+            .arg(flag(
+                "disconnect",
+                "Also close the connections that have logged in with the old password, and remove the user's \
+                 delegation tokens",
+            ).conflicts_with("mechanism")),
         Command::new("list").about("List the users and their SCRAM mechanisms"),
         Command::new("delete")
             .about("Delete a user, with its ALLOW ACLs and quotas")
@@ -365,6 +370,27 @@ impl User {
         Ok(format!(" with {}", counted(acls.len(), "ACL")))
     }
 
+    /// Closes the connections that have logged in with the old password. If that is this command's own, the request
+    /// needs a new connection.
+    async fn disconnect(mut self, new: Secret) -> Outcome {
+        if let Some(Sasl::Plain { user, password } | Sasl::Scram { user, password, .. }) =
+            &mut self.target.security.sasl
+            && *user == self.name
+        {
+            *password = new;
+            self.client = cluster::connect_to(&self.target, ClientOptions::default()).await?;
+        }
+        self.client.disconnect_user(&self.name).await.map_err(|error| {
+            failure(format!(
+                "the connections of {} are still open; repeat the command with the new password: {}",
+                self.name,
+                cluster::words(&error)
+            ))
+        })?;
+        output::note("closed the connections that had logged in with the old password");
+        Ok(())
+    }
+
     /// Warns of the other clients that are logged in with the user's old password.
     async fn warn_of_connected_clients(&self) {
         let principal = Principal::user(&self.name);
@@ -378,8 +404,8 @@ impl User {
         });
         if !clients.is_empty() {
             output::note(&format!(
-                "chronik: warning: these clients fail at their next login, as after a node's restart, unless they get \
-                 the new password: {}",
+                "chronik: warning: these clients stay connected, which --disconnect prevents, and fail at their next \
+                 login unless they get the new password: {}",
                 some_of(clients.iter().map(|client| &client.identity))
             ));
         }
@@ -435,8 +461,21 @@ async fn set_password(args: &ArgMatches) -> Outcome {
     }
     let changed = user.chosen(args, user.mechanisms());
     let password = new_password(args, &user.name)?;
-    // This comes before the change, which may end this command's own login.
-    user.warn_of_connected_clients().await;
+    // These come before the change, which may end this command's own login.
+    let disconnects = args.get_flag("disconnect");
+    if disconnects {
+        user.client
+            .disable_protections(&[])
+            .await
+            .map_err(|error| {
+                failure(format!(
+                    "--disconnect is not possible, so nothing was changed: {}",
+                    cluster::words(&error)
+                ))
+            })?;
+    } else {
+        user.warn_of_connected_clients().await;
+    }
     user.set_password(args, &password.secret, user.mechanisms())
         .await?;
     for other in user.credentials.keys().filter(|of| !changed.contains(of)) {
@@ -450,7 +489,11 @@ async fn set_password(args: &ArgMatches) -> Outcome {
         &password,
         file,
         &format!("changed the password of {}", user.name),
-    )
+    )?;
+    if disconnects {
+        user.disconnect(password.secret).await?;
+    }
+    Ok(())
 }
 
 async fn delete(args: &ArgMatches) -> Outcome {

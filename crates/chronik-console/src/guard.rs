@@ -43,6 +43,8 @@ pub struct ListenerSecurity {
     pub protocol: String,
     /// The enabled SASL mechanisms.
     pub mechanisms: Vec<String>,
+    /// The scheme and the port of the node's schema registry.
+    pub registry: Option<(&'static str, u16)>,
 }
 
 /// What the login page needs for single sign-on.

@@ -210,6 +210,7 @@ fn is_own_security_setting(name: &str) -> bool {
         "internal.tls",
         "http.tls",
         "http.metrics.",
+        "http.allow.",
     ];
     starts.iter().any(|start| own.starts_with(start))
 }

@@ -32,6 +32,8 @@ pub enum Route {
     Redrive {
         /// How often a record may return.
         returns_max: u32,
+        /// The topics that the letters may name. `None` allows any.
+        topics: Option<Vec<String>>,
     },
 }
 
@@ -159,6 +161,21 @@ impl Copier {
                 "its headers name the internal topic {name}; {remedy}"
             )));
         }
+        if let (
+            Some(letter),
+            Route::Redrive {
+                topics: Some(allowed),
+                ..
+            },
+        ) = (letter, &self.options.route)
+            && !allowed.iter().any(|topic| topic == name)
+        {
+            return Err(CopyError::Unsafe(format!(
+                "its headers name the topic {name}, as any producer of dead letters could. To write there with your \
+                 rights, add --redrive-to {name}; or {}",
+                letter.filter_advice()
+            )));
+        }
         let limits = TopicLimits::of(client, name).await.unwrap_or_else(|error| {
             self.warnings
                 .push(format!("the retention of {name} was not checked: {error}"));
@@ -272,7 +289,7 @@ impl Copier {
                     .expect("the target is examined first");
                 (destination, record.partition, record.headers.clone())
             }
-            Route::Redrive { returns_max } => {
+            Route::Redrive { returns_max, .. } => {
                 let letter = match DeadLetter::read(record, returns_max) {
                     Ok(letter) => letter,
                     Err(skip) => return Ok(Prepared::Skip(skip)),

@@ -1,11 +1,12 @@
 //! Runs a complete copy: the records, and in parallel the source's new topics, settings, groups, ACLs and quotas.
 //!
-//! Invariants: the source's ACLs are copied before new topics are created, and no topic, ACL or quota is deleted at the
-//! target. Records are copied independently. Everything else is copied in periodic rounds, one step after the other, so
-//! a slow step delays the other steps but never the records.
+//! Invariants: the source's ACLs are copied before new topics are created, and nothing is deleted at the target but
+//! revoked rights to read. Records are copied independently. Everything else is copied in periodic rounds, one step
+//! after the other, so a slow step delays the other steps but never the records.
 
 mod group_settings;
 mod offsets;
+mod revocations;
 mod security;
 mod settings;
 mod topics;

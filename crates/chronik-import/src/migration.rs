@@ -29,6 +29,11 @@ impl<'a> Migration<'a> {
         }
     }
 
+    /// The clients of the source and of the target.
+    pub const fn clients(&self) -> (&Client, &Client) {
+        (&self.source.client, &self.target.client)
+    }
+
     pub(crate) fn warn_once(&self, text: String) {
         if self.warned.borrow_mut().insert(text.clone()) {
             self.observer.warning(&text);

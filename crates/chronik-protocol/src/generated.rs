@@ -21,6 +21,8 @@ pub mod alter_partition_request;
 pub mod alter_partition_response;
 pub mod alter_replica_log_dirs_request;
 pub mod alter_replica_log_dirs_response;
+pub mod alter_security_request;
+pub mod alter_security_response;
 pub mod alter_share_group_offsets_request;
 pub mod alter_share_group_offsets_response;
 pub mod alter_user_scram_credentials_request;
@@ -166,6 +168,8 @@ pub mod push_telemetry_request;
 pub mod push_telemetry_response;
 pub mod record_applied_files_request;
 pub mod record_applied_files_response;
+pub mod record_copied_acls_request;
+pub mod record_copied_acls_response;
 pub mod recover_quorum_request;
 pub mod recover_quorum_response;
 pub mod remove_raft_voter_request;
@@ -253,6 +257,8 @@ pub use alter_partition_request::AlterPartitionRequest;
 pub use alter_partition_response::AlterPartitionResponse;
 pub use alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 pub use alter_replica_log_dirs_response::AlterReplicaLogDirsResponse;
+pub use alter_security_request::AlterSecurityRequest;
+pub use alter_security_response::AlterSecurityResponse;
 pub use alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 pub use alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
 pub use alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
@@ -398,6 +404,8 @@ pub use push_telemetry_request::PushTelemetryRequest;
 pub use push_telemetry_response::PushTelemetryResponse;
 pub use record_applied_files_request::RecordAppliedFilesRequest;
 pub use record_applied_files_response::RecordAppliedFilesResponse;
+pub use record_copied_acls_request::RecordCopiedAclsRequest;
+pub use record_copied_acls_response::RecordCopiedAclsResponse;
 pub use recover_quorum_request::RecoverQuorumRequest;
 pub use recover_quorum_response::RecoverQuorumResponse;
 pub use remove_raft_voter_request::RemoveRaftVoterRequest;
@@ -491,6 +499,8 @@ macro_rules! for_each_message {
                     AlterPartitionResponse
                     AlterReplicaLogDirsRequest
                     AlterReplicaLogDirsResponse
+                    AlterSecurityRequest
+                    AlterSecurityResponse
                     AlterShareGroupOffsetsRequest
                     AlterShareGroupOffsetsResponse
                     AlterUserScramCredentialsRequest
@@ -636,6 +646,8 @@ macro_rules! for_each_message {
                     PushTelemetryResponse
                     RecordAppliedFilesRequest
                     RecordAppliedFilesResponse
+                    RecordCopiedAclsRequest
+                    RecordCopiedAclsResponse
                     RecoverQuorumRequest
                     RecoverQuorumResponse
                     RemoveRaftVoterRequest

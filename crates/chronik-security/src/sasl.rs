@@ -175,6 +175,14 @@ pub enum CredentialSource {
 }
 
 impl CredentialSource {
+    /// The key that `stored` has for this user's password, or `None` for any other kind of credential.
+    pub fn stored_key<'a>(&self, stored: &'a Credentials) -> Option<&'a SecretBytes> {
+        match self {
+            Self::Scram(user, mechanism, _) => Some(&stored.scram(user, *mechanism)?.stored_key),
+            Self::DelegationToken(_) | Self::External => None,
+        }
+    }
+
     /// Whether the credential was deleted or has expired. A password change also counts as a revocation in two cases:
     /// the login was over HTTP, or it used outdated metadata and so may have accepted the old password after the
     /// change.

@@ -107,7 +107,16 @@ impl NodeTls {
         names.extend(config.has_tls(HTTP_LISTENER).then_some(HTTP_LISTENER));
         let listeners = names.into_iter().map(|name| {
             let listener = TlsListener::load(config, name).map(Arc::new);
-            listener.map_err(|why| format!("cannot set up TLS for the listener {name}: {why}"))
+            let setting = format!("{name}.tls");
+            let is_implied =
+                config.values.contains_key(&setting) && config.given(&setting).is_none();
+            let origin = if is_implied {
+                format!(" ({setting} is not set, and follows from the cluster's TLS)")
+            } else {
+                String::new()
+            };
+            listener
+                .map_err(|why| format!("cannot set up TLS for the listener {name}{origin}: {why}"))
         });
         let mut listeners: Vec<_> = listeners.collect::<Result<_, _>>()?;
         if let Some(internal) = listeners
@@ -122,6 +131,11 @@ impl NodeTls {
             is_check_wanted: Notify::new(),
             connects_with_tls: config.internal_tls >= InternalTls::Connect,
         })
+    }
+
+    /// Reads the stores with which the node would connect to other nodes, whatever `chronik.internal.tls` says.
+    pub fn load_for_peers(config: &NodeConfig) -> Result<Arc<TlsContext>, String> {
+        TlsListener::load(config, INTERNAL_LISTENER).map(|listener| listener.context)
     }
 
     /// Returns the listeners, with the internal listener first.
@@ -237,8 +251,8 @@ impl TlsListener {
     fn load(config: &NodeConfig, name: &str) -> Result<Self, String> {
         let settings = TlsSettings::from_properties(|setting| {
             Some(match setting {
-                "ssl.key.location" => config.listener_text(name, "chronik.ssl.key.location"),
-                _ => config.listener_text(name, setting),
+                "ssl.key.location" => config.tls_text(name, "chronik.ssl.key.location"),
+                _ => config.tls_text(name, setting),
             })
         });
         let role = match name {

@@ -189,6 +189,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<record_applied_files::RecordAppliedFiles>(),
     Api::of::<diagnostics::DescribeDiagnostics>(),
     Api::of::<diagnostics::AlterAlerts>(),
+    Api::of::<security::alter_security::AlterSecurity>(),
+    Api::of::<security::record_copied_acls::RecordCopiedAcls>(),
 ];
 
 /// One API: its versions and its handler.

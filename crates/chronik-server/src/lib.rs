@@ -29,6 +29,7 @@ mod testing;
 
 pub use chronik_controller::MetadataImage;
 pub use chronik_controller::acl;
+pub use chronik_controller::protections::Protections;
 pub use chronik_controller::schema_validation::SubjectStrategy;
 pub use chronik_log::SalvagedLogs;
 pub use chronik_security::audit::AUDIT_LOGGER;
@@ -43,6 +44,7 @@ pub use listener::http::gateway::{Console, ConsoleUser, Gateway, LoginError};
 pub use net::bind::BindError;
 pub use node::file_check::check_files;
 pub use node::inspector::{Inspector, Replica};
+pub use node::protections::{find_protections, stored_protections};
 pub use node::{Node, Plugins, StartError, StartupAccess};
 pub use replica::partition::ReplicaStatus;
 pub use resources::data_dir::{DISK_FORMAT, DataDirError};

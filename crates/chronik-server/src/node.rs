@@ -14,6 +14,7 @@ mod construct;
 pub(crate) mod file_check;
 pub(crate) mod inspector;
 mod listeners;
+pub(crate) mod protections;
 mod sizing;
 mod slow_start;
 mod start_error;

@@ -50,6 +50,9 @@ pub(crate) enum PeerApiKey {
     Introduce,
     /// Requests that a voter with an empty directory take part in forming a cluster.
     Form,
+    /// Requests the cluster's protections before a start. The response is their stored form, or empty from a node that
+    /// is in no cluster yet. A node below feature level 28 refuses it.
+    Protections,
     /// A request to the controller.
     Submit,
     /// A broker's heartbeat, with its broker epoch (u64).
@@ -113,6 +116,7 @@ impl PeerApiKey {
             Self::Heartbeat => 10_103,
             Self::ReplicaFetch => 10_104,
             Self::Join => 10_105,
+            Self::Protections => 10_106,
             Self::Survey => 10_140,
             Self::ReserveRecovery => 10_141,
             Self::DescribeQuorum => 10_110,
@@ -136,7 +140,7 @@ impl PeerApiKey {
         }
     }
 
-    const OWN: [Self; 26] = [
+    const OWN: [Self; 27] = [
         Self::ConfirmQuorum,
         Self::Introduce,
         Self::Form,
@@ -144,6 +148,7 @@ impl PeerApiKey {
         Self::Heartbeat,
         Self::ReplicaFetch,
         Self::Join,
+        Self::Protections,
         Self::Survey,
         Self::ReserveRecovery,
         Self::DescribeQuorum,

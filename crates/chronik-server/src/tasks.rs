@@ -14,6 +14,7 @@ pub(crate) mod metadata_publisher;
 pub(crate) mod moves;
 pub(crate) mod node_settings;
 pub(crate) mod partition_maintenance;
+pub(crate) mod protection_guard;
 pub(crate) mod rebuilds;
 pub(crate) mod repair;
 pub(crate) mod retention;

@@ -3,12 +3,17 @@
 //! HTTP accepts a password or a token only where a Kafka listener would accept it from the same client.
 
 use chronik_tls::ClientAuth;
+use chronik_types::Principal;
 
 use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
+use crate::node_config::sasl::SaslListener;
+use crate::table::oidc::APPLICATION_USERS;
 use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 
 pub(crate) const CLIENT_AUTH: &str = "ssl.client.auth";
+/// The settings that show that a listener was meant to have TLS.
+pub(crate) const KEY_STORES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
 const TRUST_STORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
 
 /// What is known about an HTTP client from its connection.
@@ -61,14 +66,63 @@ impl NodeConfig {
         }
     }
 
+    /// The value of an `ssl.*` setting for a listener; it may be a password. If only the client listeners have key
+    /// stores, the internal listener and the HTTP listener use the stores of the first one.
+    pub fn tls_text(&self, listener: &str, name: &str) -> &str {
+        let has_key_store = |listener: &str| {
+            let mut stores = KEY_STORES.iter();
+            stores.any(|store| !self.listener_text(listener, store).is_empty())
+        };
+        let borrows = matches!(listener, INTERNAL_LISTENER | HTTP_LISTENER)
+            && !has_key_store(listener)
+            && self.listener_override(listener, name).is_none();
+        let lender = self.tls_listeners().find(|own| has_key_store(own));
+        self.listener_text(lender.filter(|_| borrows).unwrap_or(listener), name)
+    }
+
     /// Whether a client listener serves clients that have neither logged in nor shown a certificate.
     pub fn is_anonymous(&self, listener: &str) -> bool {
         !self.protocol_of(listener).has_sasl() && self.client_auth(listener) != ClientAuth::Required
     }
 
+    /// The names of the client listeners that all nodes should secure alike. An extra listener on loopback is left out:
+    /// it is for local tools, and other nodes need not have one.
+    pub(crate) fn shared_listeners(&self) -> impl Iterator<Item = &str> {
+        let is_local = self.listeners.iter().all(Endpoint::is_loopback);
+        let listeners = self.listeners.iter();
+        let shared = listeners.filter(move |listener| is_local || !listener.is_loopback());
+        shared.map(|listener| listener.name.as_str())
+    }
+
     /// Whether a listener authenticates its clients, or ACLs limit them.
     pub const fn restricts_clients(&self) -> bool {
         self.sasl.is_http_login_required || self.authorizer.is_some()
+    }
+
+    /// Whether `chronik.oidc.application.users` allows OAuth tokens with this subject.
+    pub fn is_application_user(&self, subject: &str) -> bool {
+        let mut names = self.text(APPLICATION_USERS).split(',');
+        names.any(|name| name.trim() == subject)
+    }
+
+    /// Whether an OAuth token must not log in as this user, because the identity provider would then decide who is a
+    /// super user. If tokens are the only login, a name in `super.users` can mean nothing but a token's subject.
+    pub fn is_reserved_for_local_login(&self, user: &Principal) -> bool {
+        let has_other_logins = self
+            .sasl
+            .listeners
+            .values()
+            .any(SaslListener::takes_passwords)
+            || self.tls_listeners().any(|name| {
+                name != INTERNAL_LISTENER && self.client_auth(name) != ClientAuth::None
+            });
+        let is_super_user = self
+            .authorizer
+            .as_ref()
+            .is_some_and(|config| config.super_users.contains(user));
+        *user == Principal::anonymous()
+            || (is_super_user
+                && (has_other_logins || self.sasl.admin_user.as_deref() == Some(user.name())))
     }
 
     /// The host names under which the HTTP listeners are served. `*` matches any name.
@@ -122,9 +176,8 @@ impl NodeConfig {
     /// listeners have the same trust store, or if the operator has set a trust store specifically for HTTP.
     fn shares_trust_with_http(&self, listener: &str) -> bool {
         let is_chosen = |name: &&str| self.listener_override(HTTP_LISTENER, name).is_some();
-        let is_same = |name: &&str| {
-            self.listener_text(HTTP_LISTENER, name) == self.listener_text(listener, name)
-        };
+        let is_same =
+            |name: &&str| self.tls_text(HTTP_LISTENER, name) == self.listener_text(listener, name);
         TRUST_STORES.iter().any(is_chosen) || TRUST_STORES.iter().all(is_same)
     }
 }

@@ -5,14 +5,15 @@ use chronik_controller::acl::AuthorizerConfig;
 use crate::reader::Reader;
 use crate::setting::{InvalidSetting, Kind, Setting, Source, plain};
 
-const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub(crate) const STANDARD_AUTHORIZER: &str =
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 pub(crate) const CLASS_NAME: Setting = plain(
     "authorizer.class.name",
     "",
     Kind::Text,
-    "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs; use the \
-     same value on every node. Unset, every client has full access.",
+    "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs. That is \
+     implied by an admin, and in a cluster that requires ACLs. Empty, every client has full access.",
 );
 
 pub const SUPER_USERS: Setting = plain(

@@ -23,6 +23,7 @@ mod names;
 mod node_config;
 pub mod oidc;
 mod placeholders;
+mod protections;
 pub mod quotas;
 mod reader;
 #[cfg(test)]

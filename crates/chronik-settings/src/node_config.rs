@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use chronik_controller::CreatableTopic;
 use chronik_controller::acl::AuthorizerConfig;
+use chronik_controller::protections::Protections;
 use chronik_io::store::StoreUrl;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, CollectBTree, Durability, NodeId, SecurityProtocol};
@@ -99,6 +100,8 @@ pub struct NodeConfig {
     pub leader_balance_interval: Duration,
     /// `authorizer.class.name` and the authorizer's own settings; `None` allows every request.
     pub authorizer: Option<AuthorizerConfig>,
+    /// The cluster's protections as they were known at the start; see [`Self::protect`].
+    pub protections: Protections,
     /// `auto.create.topics.enable`
     pub auto_create_topics: bool,
     /// `chronik.create.topics`
@@ -342,6 +345,7 @@ impl NodeConfig {
                 read.parsed("leader.imbalance.check.interval.seconds")?,
             ),
             authorizer: super::authorization::read(&read)?,
+            protections: Protections::default(),
             auto_create_topics: read.parsed("auto.create.topics.enable")?,
             startup_topics: startup_topics::parse(read.text(startup_topics::SETTING.name))
                 .map_err(|why| read.invalid(startup_topics::SETTING.name, &why))?,

@@ -28,7 +28,6 @@ pub struct OidcConfig {
     pub name_claim: String,
     pub groups_claim: String,
     pub cli_client_id: String,
-    pub application_users: Vec<String>,
     pub login_parameters: String,
     pub tls: TlsSettings,
     pub refresh_interval: Duration,
@@ -83,12 +82,6 @@ impl NodeConfig {
                 .unwrap_or("groups")
                 .to_owned(),
             cli_client_id: get(row::CLI_CLIENT_ID)?.to_owned(),
-            application_users: self
-                .text(row::APPLICATION_USERS)
-                .split([',', ';'])
-                .map(str::trim)
-                .map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned())
-                .collect(),
             login_parameters: get(row::LOGIN_PARAMETERS).unwrap_or_default().to_owned(),
             tls: TlsSettings {
                 truststore: get(row::TRUSTSTORE).map(|path| Store::File(path.into())),
@@ -104,6 +97,15 @@ impl NodeConfig {
 
     pub(crate) fn oidc_console_host(&self) -> Option<&str> {
         BaseUrl::parse(self.text(row::CONSOLE_URL)).map(|url| url.host)
+    }
+
+    /// This check is separate from the others, because the cluster's protections can turn the authorizer on.
+    pub(crate) fn check_oidc_authorizer(&self) -> Result<(), InvalidSetting> {
+        if self.authorizer.is_none() && !self.text(ISSUER).trim().is_empty() {
+            let problem = "needs authorizer.class.name, or every account at the provider would have full access";
+            return Err(self.invalid(ISSUER, problem));
+        }
+        Ok(())
     }
 
     pub(crate) fn check_oidc(&self) -> Result<(), InvalidSetting> {
@@ -155,10 +157,6 @@ impl NodeConfig {
             (false, false) => refuse(
                 row::CLIENT_ID,
                 &format!("needs {} or {}", row::SECRET, row::SECRET_FILE),
-            ),
-            _ if self.authorizer.is_none() => refuse(
-                ISSUER,
-                "needs authorizer.class.name, or every account at the provider would have full access",
             ),
             _ if !self.sasl.is_http_login_required => refuse(
                 ISSUER,

@@ -1,9 +1,8 @@
 //! Finds secrets that are unexpanded placeholders, such as `${ADMIN_PASSWORD}`. Chronik expands no variables, so anyone
 //! could guess such a secret.
 //!
-//! A new node refuses them. A node that already belongs to a cluster starts and reports them, because the cluster may
-//! depend on them. Out of scope: a token key or a PLAIN password that is added to such a node. The node cannot tell it
-//! from one that it has always had, so it only reports it.
+//! A node refuses them. The exceptions are two secrets of a node that already belongs to a cluster, which it reports:
+//! the admin's password, from which no admin is created, and the cluster secret, which takes a rotation to change.
 
 use chronik_io::text::{decode_secret, is_placeholder};
 
@@ -19,6 +18,10 @@ pub(crate) enum PlaceholderSecret {
 }
 
 impl PlaceholderSecret {
+    const fn logs_clients_in(self) -> bool {
+        matches!(self, Self::TokenKey | Self::PlainPassword)
+    }
+
     fn cause(self) -> String {
         let name = match self {
             Self::AdminPassword => "chronik.admin.password",
@@ -55,7 +58,7 @@ impl NodeConfig {
         let is_rotating = self.previous_cluster_secret.is_some();
         for secret in self.placeholder_secrets() {
             let is_cluster_secret = secret == PlaceholderSecret::ClusterSecret;
-            if is_new || (is_rotating && is_cluster_secret) {
+            if is_new || secret.logs_clients_in() || (is_rotating && is_cluster_secret) {
                 let replacement = if is_cluster_secret && !is_rotating {
                     ". To replace a node of a cluster that already uses it, pass --join"
                 } else {
@@ -124,7 +127,7 @@ mod tests {
     const SECRET: (&str, &str) = ("chronik.cluster.secret", "${THE_CLUSTER_SECRET}");
 
     #[test]
-    fn a_new_node_refuses_a_placeholder_and_a_member_reports_it() {
+    fn a_new_node_refuses_a_placeholder_and_a_member_reports_one_that_logs_no_client_in() {
         let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required user_app=\"$APP_PASSWORD\";";
         for setting in [
             SECRET,
@@ -142,7 +145,8 @@ mod tests {
                 refusal.contains(setting.0) && !refusal.contains(setting.1),
                 "{refusal}"
             );
-            assert_eq!(config.check_new_secrets(true), Ok(()));
+            let logs_in = !setting.0.starts_with("chronik.");
+            assert_eq!(config.check_new_secrets(true).is_err(), logs_in);
             let weaknesses = config.weaknesses(false);
             assert!(
                 weaknesses

@@ -3,7 +3,6 @@
 
 use chronik_types::Principal;
 
-use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::GROUPS_CLAIM;
 
@@ -54,13 +53,7 @@ impl NodeConfig {
             );
             add(GROUPS_CLAIM, self.text(GROUPS_CLAIM).trim(), false);
         }
-        // An extra listener on loopback is for local tools, and other nodes need not have one.
-        let is_local = self.listeners.iter().all(Endpoint::is_loopback);
-        let listeners = self
-            .listeners
-            .iter()
-            .filter(|listener| is_local || !listener.is_loopback());
-        let names: Vec<_> = listeners.map(|listener| listener.name.as_str()).collect();
+        let names: Vec<_> = self.shared_listeners().collect();
         let has_anonymous = names.iter().any(|name| self.is_anonymous(name));
         add(
             "access without a login (listeners)",

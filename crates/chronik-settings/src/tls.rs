@@ -11,6 +11,9 @@ pub const HTTP_LISTENER: &str = "chronik.http";
 /// The name of the schema registry's listener in logs. It has the TLS settings of the HTTP listener.
 pub const REGISTRY_LISTENER: &str = "chronik.registry";
 
+pub(crate) const INTERNAL_TLS: &str = "chronik.internal.tls";
+pub(crate) const HTTP_TLS: &str = "chronik.http.tls";
+
 /// `chronik.internal.tls`. Two nodes can communicate if their values are equal or adjacent in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum InternalTls {
@@ -52,17 +55,19 @@ pub(crate) const SETTINGS: &[Setting] = &[
          entry; while neither the map nor any TLS or SASL setting for clients is set, any other listener is PLAINTEXT.",
     ),
     plain(
-        "chronik.internal.tls",
+        INTERNAL_TLS,
         "off",
         Kind::Choice(&["off", "accept", "connect", "require"]),
         "TLS between nodes: off; accept (accept both, connect in plaintext); connect (accept both, connect with \
-         TLS); or require. On a running cluster, go one step per rolling restart.",
+         TLS); or require, which TLS for clients implies in a new cluster. On a running cluster, go one step per \
+         rolling restart.",
     ),
     plain(
-        "chronik.http.tls",
+        HTTP_TLS,
         "false",
         Kind::Bool,
-        "Whether the HTTP listener and the schema registry serve HTTPS instead of HTTP.",
+        "Whether the HTTP listener and the schema registry serve HTTPS instead of HTTP. TLS for clients implies it in \
+         a new cluster.",
     ),
     plain(
         "ssl.keystore.location",

@@ -9,7 +9,7 @@ mod tests;
 use chronik_tls::ClientAuth;
 use chronik_types::SecurityProtocol;
 
-use super::access::CLIENT_AUTH;
+use super::access::{CLIENT_AUTH, KEY_STORES};
 use super::authorization::CLASS_NAME;
 use super::restrictions::restricts;
 use crate::node_config::NodeConfig;
@@ -18,8 +18,6 @@ use crate::node_config::sasl::Mechanism;
 use crate::setting::{InvalidSetting, Setting};
 use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER};
 
-/// The settings that show that a listener was meant to have TLS.
-pub(crate) const KEY_STORES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
 /// The settings that show that a listener was meant to have SASL.
 const SASL: [&str; 3] = [
     "sasl.enabled.mechanisms",

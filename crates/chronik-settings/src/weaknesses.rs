@@ -12,8 +12,9 @@ use chronik_tls::ClientAuth;
 use chronik_types::Principal;
 use chronik_types::words::shell_word;
 
+use super::access::KEY_STORES;
 use super::authorization::{ALLOW_EVERYONE, SUPER_USERS};
-use super::unenforced::{KEY_STORES, USERS};
+use super::unenforced::USERS;
 use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::Mechanism;
@@ -95,16 +96,6 @@ impl NodeConfig {
             }
         }
         found.0
-    }
-
-    /// Whether the node listens for other nodes according to its settings alone: they list other voters, a cluster to
-    /// join, or an internal listener.
-    pub fn has_internal_listener(&self) -> bool {
-        self.voters
-            .iter()
-            .any(|voter| voter.node_id != self.node_id)
-            || !self.join.is_empty()
-            || self.given("chronik.internal.listener").is_some()
     }
 
     fn examine_listener(&self, listener: &Endpoint, found: &mut Findings) {
@@ -276,7 +267,7 @@ impl NodeConfig {
     }
 
     fn takes_unencrypted_http_logins(&self) -> bool {
-        !self.http_tls && !self.http_logins().is_empty()
+        self.sasl.allows_plaintext_logins && !self.http_tls && !self.http_logins().is_empty()
     }
 
     /// Checks the logins of both the HTTP listener and the schema registry, which accept the same logins.
@@ -376,6 +367,7 @@ mod tests {
 
     /// The settings of a node without a finding.
     const SECURED: &str = "listeners=SASL_SSL://:1 chronik.http.listener=:2 chronik.http.tls=true \
+        chronik.http.allow.plaintext.logins=true \
         chronik.internal.listener=localhost:3 chronik.cluster.secret.file=absent \
         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 

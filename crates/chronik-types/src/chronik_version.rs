@@ -85,7 +85,8 @@ pub enum ChronikVersion {
     KeyOrder = 27,
     /// The arrival times of records, in replica fetches and in version 2 of manifests and pages. Topics without a
     /// replication factor grow with the cluster. Markers carry the time of their transaction's decision, and recovered
-    /// topics have `chronik.import.recovered`. Nodes that support this level share their settings that delete.
+    /// topics have `chronik.import.recovered`. Nodes that support this level share their settings that delete,
+    /// and their protections. They serve AlterSecurity, RecordCopiedAcls and the peer message for the protections.
     SafeDefaults = 28,
 }
 

@@ -15,6 +15,10 @@ const SERVER: Server = Server {
         ", Kafka protocol 4.4, disk format 1)"
     ),
     run: start::run,
+    stored_protections: |config| {
+        chronik_server::stored_protections(config, &chronik_io::fs::RealDisk::new())
+    },
+    find_protections: start::find_protections,
     check_files: |config| {
         chronik_server::check_files(
             config,

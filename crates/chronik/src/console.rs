@@ -34,6 +34,10 @@ pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Option<Console> {
     let listener = config.listeners.first().map(|first| ListenerSecurity {
         protocol: config.protocol_of(&first.name).to_string(),
         mechanisms: mechanisms(&first.name),
+        registry: config
+            .registry
+            .as_ref()
+            .map(|own| (if config.http_tls { "https" } else { "http" }, own.port)),
     });
     let options = Options {
         accepts_tokens: config

@@ -24,7 +24,7 @@ checkSettings: true
 # Topics to create at start, as NAME[:PARTITIONS[:REPLICAS]].
 topics: []
 
-# A Job runs `chronik apply` after each install and upgrade. Passwords come from auth.existingSecret.
+# A Job runs `chronik apply` after each install and upgrade. Passwords come from the Secret of `auth`.
 apply:
   # The text of a file, as from `--set-file apply.file=cluster.yaml`.
   file: ""
@@ -39,12 +39,17 @@ clusterSecret:
   existingSecret: ""
 
 tls:
-  # A Secret with tls.crt, tls.key and ca.crt turns on TLS for clients, between nodes and for HTTP. The certificate
-  # must name the Service and *.NAME-headless.NAMESPACE.svc.cluster.local. A renewed one needs no restart.
+  # TLS for clients, between nodes and for HTTP, with a generated CA. auto turns it on in a new release, and changes
+  # nothing in an installed one.
+  enabled: auto
+  # Instead, a Secret with tls.crt, tls.key and ca.crt. The certificate must name the Service and
+  # *.NAME-headless.NAMESPACE.svc.cluster.local. A renewed one needs no restart.
   existingSecret: ""
 
 auth:
-  # A Secret with one password per user name turns on SCRAM logins and ACLs. It must have the key `admin`.
+  # SCRAM logins and ACLs, with generated passwords for `admin` and the users below. auto is as for TLS.
+  enabled: auto
+  # Instead, a Secret with one password per user name. It must have the key `admin`.
   existingSecret: ""
   # Users to create unless they exist. Each item of `acls` has the arguments of one `chronik acl add`:
   #   - name: billing
@@ -52,7 +57,7 @@ auth:
   #       - [--consumer, --topic, orders, --group, billing]
   users: []
 
-# Single sign-on for the console, with OpenID Connect. It needs auth.existingSecret. Further chronik.oidc.* settings
+# Single sign-on for the console, with OpenID Connect. It needs `auth`. Further chronik.oidc.* settings
 # go into `config`.
 oidc:
   # The provider's issuer URL turns it on.
@@ -129,7 +134,7 @@ external:
   loadBalancerSourceRanges: []
   # Local keeps the clients' IP addresses, for ACLs and connection limits.
   externalTrafficPolicy: Cluster
-  # Without auth.existingSecret, every client that reaches the Services may do everything.
+  # Without `auth`, every client that reaches the Services may do everything.
   allowWithoutAuth: false
 
 # Sets broker.rack to a label of the pod's Kubernetes node. It creates a ClusterRole that may read nodes.
@@ -143,7 +148,8 @@ serviceMonitor:
   interval: 30s
   # The labels by which your Prometheus selects ServiceMonitors.
   labels: {}
-  # With auth: the key in auth.existingSecret of the user as which Prometheus logs in. The chart creates the user.
+  # With `auth`: the user as which Prometheus logs in, which the chart creates. With auth.existingSecret it is a key of
+  # that Secret, and otherwise `prometheus` by default.
   user: ""
 
 persistence:

@@ -79,7 +79,8 @@ const CRATES: &[Layers] = &[
             "growth",
             "advice log_ends placement planner readiness registry_topic snapshot",
             "backup request schema_validation tiering topic_import",
-            "applied_files deleted_topics missing_directory node_settings record_losses table",
+            "applied_files copied_acls deleted_topics disconnects missing_directory node_settings protections \
+             record_losses table",
             "response topic_config",
             "controller typed_request",
             "batch",
@@ -99,7 +100,7 @@ const CRATES: &[Layers] = &[
             "node_config",
             "access broker console internal_topics oidc",
             "connection_limits entry_points group_settings restrictions safest topic",
-            "first_admin in_force placeholders shared_security unenforced",
+            "first_admin in_force placeholders protections shared_security unenforced",
             "weaknesses",
         ],
         excluded: &[],

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use chronik_io::store::StoreUrl;
 use chronik_io::text::{decode_config, decode_secret, is_placeholder};
 use chronik_security::sasl::{credentials_file, keys};
-use chronik_settings::alerts;
+use chronik_settings::{Setting, alerts};
 use chronik_types::words::shell_word;
 use clap::{ArgMatches, Args as _, Command, ValueHint};
 use serde::Serialize;
@@ -20,6 +20,7 @@ use crate::cluster_folder::{
     ADMIN_CREDENTIALS, ADMIN_PASSWORD, CONFIG, ENVIRONMENT, HostFolder, KEY_STORE, SECRET,
     admin_profile, new_file,
 };
+use crate::connection::secret;
 use crate::new_files::{self, NewFile};
 use crate::tls::{Authority, CA, CA_KEY};
 use crate::{Outcome, failure, output, text_file, usage};
@@ -30,6 +31,7 @@ const INSTANCE_CREDENTIALS: &str = "chronik.remote.instance.credentials";
 const HELP: &str = "\
 Every listener gets TLS, and clients need a SCRAM login and ACLs. Nothing connects to the hosts: copy each folder to
 its host, and run `chronik node install` there. A repeated run overwrites no file.
+CHRONIK_ALERTS_URL and CHRONIK_ALERTS_HEARTBEAT_URL set the webhook for alerts, and the URL of the heartbeat.
 Example: chronik cluster init --dir prod kafka-1 kafka-2 kafka-3 --backup s3://backups/chronik";
 
 #[derive(clap::Args)]
@@ -56,11 +58,10 @@ struct Options {
     /// Let the nodes use their machine's cloud identity for the bucket
     #[arg(long, requires = "backup")]
     instance_credentials: bool,
-    /// Webhook that gets the alerts
-    #[arg(long, value_name = "URL")]
+    // These two are refused with advice, because their URLs are secrets.
+    #[arg(long, hide = true)]
     alerts: Option<String>,
-    /// URL that gets a request every minute while the cluster runs
-    #[arg(long, value_name = "URL")]
+    #[arg(long, hide = true)]
     heartbeat: Option<String>,
 }
 
@@ -156,16 +157,26 @@ fn plan_hosts(options: &Options, dir: &Path, name: &str) -> Result<Vec<PlannedHo
     if options.instance_credentials {
         shared.set(INSTANCE_CREDENTIALS, true)?;
     }
-    for (flag, setting, url) in [
-        ("--alerts", alerts::URL, &options.alerts),
-        ("--heartbeat", alerts::HEARTBEAT_URL, &options.heartbeat),
+    for (setting, flag) in [
+        (alerts::URL, &options.alerts),
+        (alerts::HEARTBEAT_URL, &options.heartbeat),
     ] {
-        let Some(url) = url.as_deref().map(str::trim) else {
+        let variable = Setting::by_name(setting)
+            .expect("it is in the table")
+            .variable();
+        if flag.is_some() {
+            return Err(format!(
+                "other users of this machine can read a command line, and this URL is a secret; put it into the \
+                 variable {variable}"
+            ));
+        }
+        let Some(url) = secret::from_variable(&variable).map_err(|failure| failure.message)? else {
             continue;
         };
+        let url = url.trim();
         if chronik_http::Url::parse_with_login(url).is_none() || is_placeholder(url.as_bytes()) {
             return Err(format!(
-                "{flag} must be a URL that begins with https:// or http://"
+                "{variable} must be a URL that begins with https:// or http://"
             ));
         }
         shared.set(setting, url)?;

@@ -4,7 +4,7 @@
 //! `set` point these out.
 
 use chronik_client::{Client, ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
-use chronik_settings::{Scope, Setting, broker_setting_effect, without_effect};
+use chronik_settings::{Scope, Setting, Source, broker_setting_effect, without_effect};
 use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
@@ -15,6 +15,7 @@ use super::super::topic::backup::wait_option;
 use super::super::topic::parse_config;
 use super::super::{Outcome, cluster};
 use crate::args::{flag, option};
+use crate::config_sources;
 use crate::guard;
 
 pub(super) fn describe_command() -> Command {
@@ -170,6 +171,15 @@ fn row(scope: Scope, entry: ConfigEntry) -> Vec<String> {
 pub(super) async fn set(args: &ArgMatches) -> Outcome {
     let given = args.get_many::<(String, String)>("change");
     let changes = given.into_iter().flatten().cloned();
+    let is_secret = |(name, value): &(String, String)| {
+        config_sources::is_secret(&(name.clone(), value.clone(), Source::Flag))
+    };
+    if let Some((name, _)) = changes.clone().find(is_secret) {
+        return Err(crate::usage(format!(
+            "{name}: other users of this machine can read a command line; put the secret into each node's \
+             configuration file"
+        )));
+    }
     let changes = changes.map(|(name, value)| ConfigChange::Set(name, value));
     alter(args, changes.collect()).await
 }

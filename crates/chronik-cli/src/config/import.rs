@@ -73,6 +73,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     out.flush()
 }
 
+const AUTHORIZER: &str = "authorizer.class.name";
+
 /// The result of converting a file.
 #[derive(Debug)]
 struct Imported {
@@ -130,6 +132,14 @@ fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Importe
     let config = config_sources::resolve(kept)?;
     crate::log_filter::directives(config.text("chronik.log.level"))?;
     remarks.extend(config_sources::temporary::check(&config).unwrap_or_else(|why| vec![why]));
+    // Kafka has no ACLs without an authorizer, so its clients have none. An admin would imply them here.
+    if config.sasl.is_http_login_required && config.given(AUTHORIZER).is_none() {
+        lines.insert(AUTHORIZER.to_owned(), format!("{AUTHORIZER:?} = \"\"\n"));
+        remarks.push(format!(
+            "{AUTHORIZER}: written as empty, so every user has full access, as in Kafka; remove the line and set \
+             chronik.admin.password.file to turn ACLs on"
+        ));
+    }
     let toml = lines.into_values().collect();
     Ok(Imported {
         toml,
@@ -291,6 +301,7 @@ mod tests {
                     listener.name.office.ssl.client.auth=required\n";
         let (toml, remarks) = imported(text);
         expect![[r#"
+            "authorizer.class.name" = ""
             "listener.name.office.ssl.client.auth" = "required"
             "listener.security.protocol.map" = "LAB:PLAINTEXT,OFFICE:SSL"
             "listeners" = "LAB://:9095,OFFICE://:9096"
@@ -298,7 +309,7 @@ mod tests {
             "ssl.keystore.password" = 'a"b${c'
         "#]]
         .assert_eq(&toml);
-        assert_eq!(remarks, "");
+        assert!(remarks.contains("every user has full access"), "{remarks}");
         let error = refused(
             "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----",
         );

@@ -6,7 +6,7 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{Console, explain, quiet_args, quiet_options, selection};
-use crate::{Outcome, output};
+use crate::{Outcome, open_target, output};
 
 pub(super) fn command() -> Command {
     Command::new("back")
@@ -22,6 +22,7 @@ pub(super) fn command() -> Command {
             "How long the target must be without writes and commits",
             "Neither wait for the target's groups nor bring their offsets",
         ))
+        .arg(open_target::allowing_flag())
 }
 
 pub(super) async fn run(
@@ -29,6 +30,9 @@ pub(super) async fn run(
     migration: &Migration<'_>,
     console: &Console,
 ) -> Outcome {
+    // The source still has the ACLs that it had before the migration.
+    let (source, target) = migration.clients();
+    open_target::check(args, target, source, true).await?;
     let returned = migration.back(&selection(args), quiet_options(args)).await;
     let returned = returned.map_err(explain)?;
     let json = json!({

@@ -11,7 +11,7 @@ use super::{Console, explain, rate_option, replicas_option, selection};
 use crate::args::{flag, option, positive_duration, value};
 use crate::output::{self, size};
 use crate::signals::Signals;
-use crate::{Outcome, failure};
+use crate::{Outcome, failure, open_target};
 
 pub(super) fn command() -> Command {
     Command::new("copy")
@@ -37,6 +37,7 @@ pub(super) fn command() -> Command {
             flag("no-groups", "Do not copy the groups' offsets"),
             flag("share-groups", "Also copy the start offsets of share groups").conflicts_with("no-groups"),
             flag("acls", "Also copy all ACLs of the source, before any record"),
+            open_target::allowing_flag(),
             flag("quotas", "Also copy all client quotas of the source"),
             option("metrics", "HOST:PORT", "Serve Prometheus metrics at /metrics on this address, without a login"),
         ])
@@ -65,6 +66,8 @@ pub(super) async fn run(
     if let Some(address) = args.get_one::<String>("metrics") {
         console.metrics.serve(address).await?;
     }
+    let (source, target) = migration.clients();
+    open_target::check(args, source, target, options.brings_acls).await?;
     let checked =
         Box::pin(migration.check_selection(&selection(args), options.brings_groups)).await;
     if let Some(blocker) = checked.map_err(explain)? {

@@ -1,6 +1,8 @@
 //! `chronik remote restore`: restores topics from a backup into a running cluster. `chronik-import` does the work.
 
+use chronik_access::Restrictions;
 use chronik_client::ClientOptions;
+use chronik_controller::protections::Protection;
 use chronik_import::{
     DamagedObject, Error, Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan,
     SettingsPlan, Source, TargetState,
@@ -17,6 +19,7 @@ use super::store::{cluster_option, instance_flag, named_store, url_option};
 use super::{damage, list, name_in_use};
 use crate::args::{flag, option};
 use crate::migrate::{self, Console, selection};
+use crate::open_target;
 use crate::output::{self, size, table};
 use crate::signals::Signals;
 use crate::topic::parse_config;
@@ -58,6 +61,7 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(u16).range(1..)),
             flag("no-groups", "Do not set the groups' offsets"),
             flag("no-security", "With --all, do not restore users, ACLs and quotas"),
+            open_target::allowing_flag(),
             flag("security", "Restore users, ACLs and quotas also with named topics, or after an earlier \
                               restore").conflicts_with("no-security"),
             flag("no-settings", "With --all, do not restore the dynamic settings of the cluster and the groups"),
@@ -181,6 +185,15 @@ async fn restore(
     } else {
         SecurityPlan::default()
     };
+    if !args.get_flag("no-security") {
+        let protections = restore.protections();
+        let backed_up = Restrictions {
+            needs_login: protections.has(Protection::Logins),
+            has_authorizer: protections.has(Protection::Acls),
+            allows_everyone: None,
+        };
+        open_target::check_from(args, backed_up, restore.client(), true).await?;
+    }
     let settings = if restores("settings", "the settings of the cluster and the groups") {
         restore.plan_settings(&plan).await.map_err(explain)?
     } else {

@@ -15,6 +15,7 @@ mod report;
 mod sender;
 mod transfer;
 
+use chronik_access::Restrictions;
 use chronik_client::{Client, ClientOptions};
 use chronik_copy::{Copier, CopyError, CopyOptions, Route, Schemas};
 use clap::ArgMatches;
@@ -25,11 +26,11 @@ use self::transfer::Transfer;
 use crate::connection::{Target, registry};
 use crate::consume::selection::Selection;
 use crate::output::printable;
-use crate::{Failure, Outcome, cluster, failure, partitions, usage};
+use crate::{Failure, Outcome, cluster, failure, open_target, partitions, usage};
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let topic: &String = args.get_one("SOURCE").expect("clap requires the source");
-    let options = options::copy_options(args);
+    let mut options = options::copy_options(args);
     let source = cluster::target(args)?;
     let target = Target::of_copy(args).map_err(at_target)?;
     let reader = cluster::connect_to(&source, ClientOptions::default()).await?;
@@ -48,6 +49,12 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     reader.pin_topics();
     writer.pin_topics();
     let is_same_cluster = target.is_none() || is_same_cluster(&reader, &writer);
+    if !is_same_cluster {
+        open_target::check(args, &reader, &writer, false).await?;
+    }
+    if let Route::Redrive { topics, .. } = &mut options.route {
+        *topics = redrive_topics(args, &writer).await?;
+    }
     let ids = partitions::select(&reader, topic, &partitions::chosen(args)).await?;
     if is_same_cluster
         && !options.is_forced
@@ -87,6 +94,20 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     selection.decode_for_matching(args, source);
     let transfer = Transfer::new(args, reader, ranges, selection, copier.map_err(explain)?);
     Box::pin(transfer.run(args, writer)).await
+}
+
+/// Returns the topics that a redrive may write to, or `None` for any. Each producer of dead letters can name any topic,
+/// so in a cluster with ACLs it could otherwise write there with the operator's rights.
+async fn redrive_topics(
+    args: &ArgMatches,
+    target: &Client,
+) -> Result<Option<Vec<String>>, Failure> {
+    if let Some(named) = args.get_many::<String>("redrive-to") {
+        return Ok(Some(named.cloned().collect()));
+    }
+    let restrictions = Box::pin(Restrictions::of(target)).await;
+    let has_acls = restrictions.map_err(cluster::explain)?.has_authorizer;
+    Ok(has_acls.then(Vec::new))
 }
 
 /// Replaces advice that names the source's options, because following it would send the target's secrets there.

@@ -46,6 +46,7 @@ pub(super) async fn connection(call: &Call) -> Outcome {
         "bootstrap_servers": Vec::from_iter(call.user.advertised_addresses().into_values()),
         "protocol": call.listener.protocol,
         "mechanisms": call.listener.mechanisms,
+        "registry": call.listener.registry.map(|(scheme, port)| json!({"scheme": scheme, "port": port})),
     }))
 }
 

@@ -86,8 +86,14 @@ fn alter_one(
     if let Some(records) = record_losses::decide(image, alteration) {
         return records;
     }
-    if let Some(record) = crate::node_settings::decide(alteration) {
+    let record = crate::node_settings::decide(alteration)
+        .or_else(|| crate::copied_acls::decide(alteration))
+        .or_else(|| crate::disconnects::decide(image, alteration));
+    if let Some(record) = record {
         return Ok(vec![record]);
+    }
+    if let Some(records) = crate::protections::decide(image, alteration) {
+        return Ok(records);
     }
     if applied_files::is_recording(alteration) {
         return AppliedFiles(image).records(alteration);

@@ -11,6 +11,7 @@ mod imports;
 mod losses;
 mod model;
 mod operations;
+mod protections;
 mod quotas;
 mod reassignments;
 mod rebalance;

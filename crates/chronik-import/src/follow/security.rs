@@ -1,7 +1,6 @@
 //! Copies the source's ACLs and quotas, and later also the ones that are added at the source.
 //!
-//! Invariants: all Deny ACLs are created before any Allow ACL, and nothing is deleted at the target. An operator may
-//! fence the source by removing the producers' ACLs there, and the producers still need those ACLs at the target.
+//! Invariant: all Deny ACLs are created before any Allow ACL. Out of scope: removing ACLs (`revocations`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,10 +79,16 @@ async fn copy_acls(
     if acls == *known && !acls.is_empty() {
         return Ok(acls);
     }
-    let existing = acls_of(target).await.map_err(Error::Target)?.ok_or_else(|| {
+    let mut existing = acls_of(target).await.map_err(Error::Target)?.ok_or_else(|| {
         failed("the target has no authorizer, so it cannot take ACLs, and every client could read the records: \
                 secure it first")
     })?;
+    Box::pin(super::revocations::follow(
+        migration,
+        (known, &acls),
+        &mut existing,
+    ))
+    .await?;
     let revoked = known.difference(&acls).filter(|acl| existing.contains(acl));
     let revoked = some_of(revoked.map(describe));
     if !revoked.is_empty() {

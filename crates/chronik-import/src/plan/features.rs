@@ -131,7 +131,8 @@ impl Planner {
             None => false,
         };
         if is_open {
-            let text = "the source has an authorizer and the target has none, so every client could read the copies";
+            let text = "the source has an authorizer and the target has none, so every client could read the copies; \
+                        secure it, or pass --allow-open-target to `migrate copy`";
             self.add("features", false, text, Vec::new());
         } else if !acls.is_empty() {
             let text = format!(

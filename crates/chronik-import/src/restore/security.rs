@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 
 use chronik_client::{QuotaEntity, StoredCredential};
 use chronik_controller::acl::Acl;
-use chronik_controller::{MetadataImage, ScramMechanism};
+use chronik_controller::protections::{Protection, Protections};
+use chronik_controller::{BrokerRegistration, MetadataImage, ScramMechanism};
 use chronik_types::words::some_of;
-use chronik_types::{AclBinding, ChronikVersion, CollectBTree, ErrorCode};
+use chronik_types::{AclBinding, ChronikVersion, CollectBTree, ErrorCode, SecurityProtocol};
 
 use super::Restore;
 use crate::error::Error;
@@ -31,6 +32,39 @@ pub struct SecurityPlan {
 }
 
 impl Restore<'_> {
+    /// The protections of the backed-up cluster. In a backup of an older release, its ACLs and users imply them.
+    /// An unreadable image has none here, because a restore of damaged data must stay possible.
+    pub fn protections(&self) -> Protections {
+        let image = MetadataImage::decode(&self.backup.catalog.image).unwrap_or_default();
+        let mut protections = image.protections();
+        let has_logins = |broker: &BrokerRegistration| {
+            let mut clients = broker
+                .listeners
+                .iter()
+                .filter(|own| own.name != "chronik.internal");
+            let sasl =
+                [SecurityProtocol::SaslPlaintext, SecurityProtocol::SaslSsl].map(|of| of as i16);
+            clients.all(|own| sasl.contains(&own.security_protocol))
+        };
+        if !protections.has(Protection::SecureDefaults) {
+            protections
+                .0
+                .extend((!image.acls().is_empty()).then_some(Protection::Acls));
+            protections.0.extend(
+                image
+                    .brokers()
+                    .any(has_logins)
+                    .then_some(Protection::Logins),
+            );
+        }
+        protections
+    }
+
+    /// The client of the target.
+    pub const fn client(&self) -> &chronik_client::Client {
+        &self.target.client
+    }
+
     /// Decides which users, ACLs and quotas to restore, and changes nothing. Fails if the backup has ACLs that the
     /// target would not enforce.
     pub async fn plan_security(&self) -> Result<SecurityPlan, Error> {

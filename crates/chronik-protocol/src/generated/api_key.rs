@@ -116,6 +116,8 @@ pub enum ApiKey {
     RecordAppliedFiles = 10012,
     DescribeDiagnostics = 10013,
     AlterAlerts = 10014,
+    AlterSecurity = 10015,
+    RecordCopiedAcls = 10016,
 }
 
 impl ApiKey {
@@ -227,6 +229,8 @@ impl ApiKey {
         Self::RecordAppliedFiles,
         Self::DescribeDiagnostics,
         Self::AlterAlerts,
+        Self::AlterSecurity,
+        Self::RecordCopiedAcls,
     ];
 
     /// The number on the wire.
@@ -343,6 +347,8 @@ impl ApiKey {
             10012 => Some(Self::RecordAppliedFiles),
             10013 => Some(Self::DescribeDiagnostics),
             10014 => Some(Self::AlterAlerts),
+            10015 => Some(Self::AlterSecurity),
+            10016 => Some(Self::RecordCopiedAcls),
             _ => None,
         }
     }
@@ -456,6 +462,8 @@ impl ApiKey {
             Self::RecordAppliedFiles => "RecordAppliedFiles",
             Self::DescribeDiagnostics => "DescribeDiagnostics",
             Self::AlterAlerts => "AlterAlerts",
+            Self::AlterSecurity => "AlterSecurity",
+            Self::RecordCopiedAcls => "RecordCopiedAcls",
         }
     }
 
@@ -568,6 +576,8 @@ impl ApiKey {
             Self::RecordAppliedFiles => 0..=0,
             Self::DescribeDiagnostics => 0..=0,
             Self::AlterAlerts => 0..=0,
+            Self::AlterSecurity => 0..=0,
+            Self::RecordCopiedAcls => 0..=0,
         }
     }
 
@@ -680,6 +690,8 @@ impl ApiKey {
             Self::RecordAppliedFiles => 0,
             Self::DescribeDiagnostics => 0,
             Self::AlterAlerts => 0,
+            Self::AlterSecurity => 0,
+            Self::RecordCopiedAcls => 0,
         }
     }
 
@@ -792,6 +804,8 @@ impl ApiKey {
             Self::RecordAppliedFiles => Some(0),
             Self::DescribeDiagnostics => Some(0),
             Self::AlterAlerts => Some(0),
+            Self::AlterSecurity => Some(0),
+            Self::RecordCopiedAcls => Some(0),
         }
     }
 }

@@ -13,6 +13,8 @@ pub struct DescribeSecurityResponse {
     pub entry_points: Vec<DescribedEntryPoint>,
     pub certificates: Vec<DescribedCertificate>,
     pub findings: Vec<DescribedFinding>,
+    /// v0+, tag 0
+    pub protections: Vec<Str>,
 }
 
 impl Wire for DescribeSecurityResponse {
@@ -27,7 +29,10 @@ impl Wire for DescribeSecurityResponse {
         m.entry_points = d.read()?;
         m.certificates = d.read()?;
         m.findings = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.protections),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -39,7 +44,10 @@ impl Wire for DescribeSecurityResponse {
         e.write(&self.entry_points)?;
         e.write(&self.certificates)?;
         e.write(&self.findings)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if !self.protections.is_empty() {
+            e.tagged(tags, 0, &self.protections)?;
+        }
         Ok(())
     }
 }

@@ -62,5 +62,6 @@ without_field! {
     DescribeOperationsResponse RecoverQuorumResponse DescribeSecurityResponse WriteTxnMarkersResponse
     DescribeShareDeliveryResponse ImportBatchesResponse FlushBackupResponse ImportTransactionsResponse
     DescribeTablesResponse InspectTableResponse EraseTableRowsResponse SalvageLogsResponse
-    RecordAppliedFilesResponse DescribeDiagnosticsResponse AlterAlertsResponse
+    RecordAppliedFilesResponse DescribeDiagnosticsResponse AlterAlertsResponse AlterSecurityResponse
+    RecordCopiedAclsResponse
 }

@@ -13,12 +13,12 @@ use chronik_controller::{Credentials, MetadataImage, ScramMechanism};
 use chronik_security::audit::Caller;
 use chronik_security::oidc::account;
 use chronik_security::sasl::failure::{Failure, INVALID_TOKEN, Unavailable};
-use chronik_security::sasl::jwt::{Claims, TokenError};
+use chronik_security::sasl::jwt::{Claims, TokenError, groups};
 use chronik_security::sasl::metrics::Login;
 use chronik_security::sasl::oauthbearer::Bearer;
 use chronik_security::sasl::scram::{Challenge, ClientFirst};
 use chronik_security::sasl::{CredentialSource, Identity, keys, plain};
-use chronik_settings::sasl::Mechanism;
+use chronik_settings::sasl::{GROUPS_CLAIM, Mechanism};
 use chronik_types::{ChronikVersion, Groups, Principal};
 
 use super::Broker;
@@ -66,6 +66,11 @@ struct Snapshot {
 }
 
 impl Snapshot {
+    /// Whether a password has changed since this snapshot was taken.
+    fn is_replaced(&self, node: &Broker, source: &CredentialSource) -> bool {
+        source.stored_key(&self.stored) != source.stored_key(node.image().credentials())
+    }
+
     /// Returns the `CredentialSource` of a login that used a stored credential.
     fn source(&self, user: &str, mechanism: ScramMechanism) -> CredentialSource {
         let unconfirmed = self
@@ -135,6 +140,10 @@ impl Exchange {
             }
             State::Challenged(challenge, identity, snapshot) => {
                 match (challenge.verify(message), identity) {
+                    // A client could otherwise keep an exchange open until after a change of the password.
+                    (Ok(_), Some(identity)) if snapshot.is_replaced(node, &identity.source) => {
+                        Err(Failure::Unavailable(Unavailable::StaleMetadata))
+                    }
                     (Ok(signature), Some(identity)) => Ok(Step::Success(signature, identity)),
                     (Ok(_) | Err(Failure::InvalidCredentials), _) => {
                         Err(node.confirm_failure(&snapshot).await)
@@ -223,6 +232,9 @@ impl Broker {
                     key,
                 )))
             }
+            Ok(mechanism) if snapshot.is_replaced(self, &snapshot.source(user, mechanism)) => {
+                Err(Failure::Unavailable(Unavailable::StaleMetadata))
+            }
             Ok(mechanism) => Ok(identity(snapshot.source(user, mechanism))),
             Err(Failure::InvalidCredentials) => Err(self.confirm_failure(&snapshot).await),
             Err(failure) => Err(failure),
@@ -253,28 +265,30 @@ impl Broker {
     }
 
     async fn principal_of(&self, claims: Claims) -> Result<Principal, Failure> {
-        let user = Principal::user(&claims.subject).with_groups(claims.groups);
-        let Some(config) = self.security.oidc.as_ref().map(|oidc| &oidc.config) else {
-            return Ok(user);
-        };
-        if account::is_of_person(config, &claims.all) {
+        let oidc = self.security.oidc.as_ref().map(|oidc| &oidc.config);
+        if let Some(config) = oidc.filter(|config| account::is_of_person(config, &claims.all)) {
             self.check_single_sign_on_level()?;
             return account::principal(config, &claims.all).map_err(Failure::InvalidToken);
         }
-        // The token is assumed to belong to an application, but a person could also have obtained it through another
-        // client of the identity provider. So refuse the token if its subject has the name of a local or privileged
-        // user. Subjects in `application_users` are exempt from this check.
-        if !config.application_users.contains(&claims.subject) {
-            // Wait for the metadata first, because a starting node does not know all local users yet.
-            if !self.wait_for_acls(&user).await {
-                return Err(Failure::Unavailable(Unavailable::StaleMetadata));
-            }
-            if self.is_unrestricted(&user)
-                || user == Principal::anonymous()
-                || self.has_password(&claims.subject)
-            {
-                return Err(Failure::InvalidToken(TokenError::LocalUser));
-            }
+        let user = Principal::user(&claims.subject).with_groups(claims.groups.clone());
+        let is_listed = self.config.is_application_user(&claims.subject);
+        if !is_listed && self.config.is_reserved_for_local_login(&user) {
+            return Err(Failure::InvalidToken(TokenError::LocalUser));
+        }
+        // The checks below need the metadata, because a starting node does not know all users and ACLs yet.
+        let checks_passwords = oidc.is_some() && !is_listed;
+        let claim = self.config.text(GROUPS_CLAIM).trim();
+        let lacks_groups = self.config.sasl.has_groups && !groups::has_claim(&claims.all, claim);
+        if (checks_passwords || lacks_groups) && !self.wait_for_acls(&user).await {
+            return Err(Failure::Unavailable(Unavailable::StaleMetadata));
+        }
+        // With single sign-on, a person could have obtained the token through another client of the identity provider.
+        if checks_passwords && (self.is_unrestricted(&user) || self.has_password(&claims.subject)) {
+            return Err(Failure::InvalidToken(TokenError::LocalUser));
+        }
+        let image = self.image();
+        if lacks_groups && groups::may_be_denied(&claims.all, image.acls()) {
+            return Ok(user.with_groups(Groups::Unknown));
         }
         Ok(user)
     }

@@ -28,7 +28,7 @@ use chronik_http::guard::{Guard, Hosts};
 use chronik_io::task::{self, Owners};
 use chronik_log::Progress;
 use chronik_security::tls::TlsListener;
-use chronik_settings::Endpoint;
+use chronik_settings::{Endpoint, NodeConfig};
 use serde_json::Value;
 
 use self::connections::{Reuse, Tls};
@@ -232,9 +232,21 @@ async fn check_site(
     }
 }
 
+/// Rejects all requests without TLS except the health probes.
+async fn require_tls(request: Request, next: Next) -> Response {
+    let client = request.extensions().get::<login::Client>();
+    if client.is_some_and(|client| client.is_encrypted)
+        || login::PROBES.contains(&login::route(&request))
+    {
+        return next.run(request).await;
+    }
+    (StatusCode::BAD_REQUEST, connections::USE_HTTPS).into_response()
+}
+
 /// Listens and serves the pages until the tasks are stopped.
 pub(crate) async fn serve(
     endpoint: &Endpoint,
+    config: &NodeConfig,
     (tls, guard): (Option<Arc<TlsListener>>, Guard),
     pages: Pages,
     console: Option<Console>,
@@ -251,7 +263,15 @@ pub(crate) async fn serve(
         None => router,
     };
     let router = router.layer(check_address);
-    let accept = connections::accept(listener, Tls::required_if(tls), router, Reuse::Never);
+    // If the settings do not mention HTTPS, neither `chronik health` nor a container's probe can know of it.
+    let (tls, router) = match tls {
+        Some(tls) if config.given("chronik.http.tls").is_none() => (
+            Tls::Optional(tls),
+            router.layer(middleware::from_fn(require_tls)),
+        ),
+        tls => (Tls::required_if(tls), router),
+    };
+    let accept = connections::accept(listener, tls, router, Reuse::Never);
     tasks.spawn("http listener", accept);
     Ok(address)
 }

@@ -65,7 +65,9 @@ impl fmt::Display for End {
             Self::Write(end) => end.fmt(f),
             Self::Login(failure) => write!(f, "login failed: {failure}"),
             Self::SessionExpired => f.write_str("the SASL session expired"),
-            Self::SessionRevoked => f.write_str("its credential was deleted or has expired"),
+            Self::SessionRevoked => {
+                f.write_str("its credential was deleted, was replaced or has expired")
+            }
             Self::Idle => f.write_str("idle timeout"),
         }
     }

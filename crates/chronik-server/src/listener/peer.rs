@@ -442,6 +442,10 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
         // may share a secret. A caller may reach this node by mistake if this node's address earlier belonged to a node
         // of the caller's cluster.
         Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
+        Some(PeerApiKey::Protections) => {
+            let protections = ours.map(|_| context.node.data_dir.protections().to_string());
+            Ok(protections.unwrap_or_default().into())
+        }
         Some(PeerApiKey::Submit) => {
             let responded = controller_client::answer(&context.controller, body).await;
             responded.map_err(|error| error.to_string())

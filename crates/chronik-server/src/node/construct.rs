@@ -67,6 +67,7 @@ use crate::share::Shares;
 use crate::tables::{TableEngine, Tables};
 use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
+use crate::tasks::protection_guard::ProtectionGuard;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{FilesStatus, Health, Stage};
@@ -136,6 +137,7 @@ pub(super) async fn node(
         },
         Arc::clone(&broker.peers),
         broker.clients.clone(),
+        ProtectionGuard::new(&broker),
         image,
     );
     task::spawn_owner(&broker.env.exit, "publisher", publisher);
@@ -237,7 +239,15 @@ impl Setup {
         };
         let tls = self.security.tls.listener(HTTP_LISTENER);
         let guard = Guard::new(self.config.http_host_names());
-        let address = http::serve(endpoint, (tls, guard), pages.clone(), console, tasks).await;
+        let address = http::serve(
+            endpoint,
+            &self.config,
+            (tls, guard),
+            pages.clone(),
+            console,
+            tasks,
+        )
+        .await;
         address.map(Some).map_err(StartError::Bind)
     }
 
@@ -559,7 +569,7 @@ fn peers(setup: &Setup, data_dir: &DataDir, member: Member) -> Peers {
     peers.with_tls(tls.filter(|_| config.internal_tls >= InternalTls::Connect))
 }
 
-fn secret(config: &NodeConfig) -> Secret {
+pub(super) fn secret(config: &NodeConfig) -> Secret {
     Secret::new(&config.cluster_secret).with_previous(config.previous_cluster_secret.as_deref())
 }
 

@@ -27,9 +27,16 @@ pub(super) async fn open(
     config: &NodeConfig,
     is_alone: bool,
 ) -> Result<DataDir, StartError> {
-    let data_dir = DataDir::open(env, &config.data_dir, config.node_id, is_alone)
+    let protections = &config.protections;
+    let data_dir = DataDir::open(env, &config.data_dir, config.node_id, is_alone, protections)
         .await
         .map_err(StartError::DataDir)?;
+    // A directory that has joined no cluster yet may have the protections of earlier settings.
+    if data_dir.cluster_id().borrow().is_none() {
+        let failed = |error| DataDirError::Io(data_dir.path.clone(), "write", error);
+        let stored = data_dir.store_protections(env, protections).await;
+        stored.map_err(failed).map_err(StartError::DataDir)?;
+    }
     banner(config, &data_dir);
     place_journal(env, config, &data_dir).await?;
     warn_of_weak_storage(env, &data_dir);

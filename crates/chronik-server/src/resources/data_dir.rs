@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use chronik_controller::protections::Protections;
 use chronik_io::fs::{DirLock, OpenMode, read_up_to};
 use chronik_io::sync::Mutex;
 use chronik_io::{Env, MOVE_ASIDE};
@@ -36,6 +37,8 @@ const SYSTEM_ENTRIES: [&str; 7] = [
 /// The prefix of a comment line in `meta.properties` that holds the CRC-32C of the preceding lines. Earlier releases do
 /// not write this line, and ignore it when reading.
 const CHECKSUM: &str = "#chronik.checksum=";
+/// The prefix of the line with the cluster's protections. A directory without it belongs to a cluster that has none.
+const PROTECTIONS: &str = "chronik.protections=";
 const FILE_BYTES_MAX: usize = 64 * 1024;
 
 /// An open and locked data directory.
@@ -48,6 +51,8 @@ pub(crate) struct DataDir {
     node: NodeId,
     /// The mutex is held while `meta.properties` is rewritten.
     membership: tokio::sync::Mutex<Membership>,
+    /// The cluster's protections as `meta.properties` has them. They change only while `membership` is locked.
+    protections: Mutex<Protections>,
     cluster_id: watch::Sender<Option<ClusterId>>,
     /// The directory lock; `None` once the node has stopped.
     lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -137,12 +142,13 @@ impl std::error::Error for DataDirError {}
 
 impl DataDir {
     /// Creates the directory if necessary, locks it, and reads or writes its identity. With `is_alone`, a new directory
-    /// gets its own cluster id at once.
+    /// gets its own cluster id at once. A new directory also gets `protections`.
     pub(crate) async fn open(
         env: &Env,
         path: &Path,
         node: NodeId,
         is_alone: bool,
+        protections: &Protections,
     ) -> Result<Self, DataDirError> {
         let disk = &env.disk;
         let io = |doing| move |error| DataDirError::Io(path.to_owned(), doing, error);
@@ -158,7 +164,14 @@ impl DataDir {
                 .and_then(|f| read_up_to(f.as_ref(), 0, FILE_BYTES_MAX))
                 .map_err(io("read"))?;
             let (membership, directory_id) = read_identity(path, node, &text)?;
-            return Ok(Self::new(path, node, directory_id, membership, lock));
+            let stored = protections_in(&text);
+            return Ok(Self::new(
+                path,
+                node,
+                directory_id,
+                (membership, stored),
+                lock,
+            ));
         }
         let entries = disk.list(path).map_err(io("list"))?;
         if ["journal", "metadata"]
@@ -185,17 +198,18 @@ impl DataDir {
                 directory_id,
             }),
         };
-        write_identity(env, path, node, membership, directory_id)
-            .await
-            .map_err(io("write"))?;
-        Ok(Self::new(path, node, directory_id, membership, lock))
+        let content = (membership, protections.clone());
+        let data_dir = Self::new(path, node, directory_id, content, lock);
+        let written = data_dir.write(env, membership, protections).await;
+        written.map_err(io("write"))?;
+        Ok(data_dir)
     }
 
     fn new(
         path: &Path,
         node: NodeId,
         directory_id: DirectoryId,
-        membership: Membership,
+        (membership, protections): (Membership, Protections),
         lock: Box<dyn DirLock>,
     ) -> Self {
         Self {
@@ -204,6 +218,7 @@ impl DataDir {
             node,
             cluster_id: watch::Sender::new(membership.cluster_id),
             membership: tokio::sync::Mutex::new(membership),
+            protections: Mutex::new(protections),
             lock: Mutex::new(Some(lock)),
         }
     }
@@ -211,12 +226,34 @@ impl DataDir {
     /// Whether the directory at `path` already belongs to a cluster. This function does not modify the directory. It
     /// ignores errors, because [`Self::open`] reports them.
     pub(crate) fn is_in_cluster(disk: &dyn chronik_io::fs::Disk, path: &Path) -> bool {
-        let file = disk.open(&path.join(FILE), OpenMode::Read);
-        let text = file.and_then(|file| read_up_to(file.as_ref(), 0, FILE_BYTES_MAX));
-        text.is_ok_and(|text| {
-            let mut lines = text.split(|byte| *byte == b'\n');
-            lines.any(|line| line.starts_with(b"cluster.id="))
-        })
+        Self::read_protections(disk, path).is_some()
+    }
+
+    /// The protections in the directory at `path`, or `None` unless [`Self::is_in_cluster`].
+    pub(crate) fn read_protections(
+        disk: &dyn chronik_io::fs::Disk,
+        path: &Path,
+    ) -> Option<Protections> {
+        let file = disk.open(&path.join(FILE), OpenMode::Read).ok()?;
+        let text = read_up_to(file.as_ref(), 0, FILE_BYTES_MAX).ok()?;
+        let mut lines = text.split(|byte| *byte == b'\n');
+        let is_in_cluster = lines.any(|line| line.starts_with(b"cluster.id="));
+        is_in_cluster.then(|| protections_in(&text))
+    }
+
+    /// The cluster's protections as the directory has them.
+    pub(crate) fn protections(&self) -> Protections {
+        self.protections.lock().clone()
+    }
+
+    /// Stores the cluster's protections for the next start, unless the directory has them already.
+    pub(crate) async fn store_protections(&self, env: &Env, new: &Protections) -> io::Result<()> {
+        if self.protections() != *new {
+            let membership = self.membership.lock().await;
+            self.write(env, *membership, new).await?;
+            self.protections.lock().clone_from(new);
+        }
+        Ok(())
     }
 
     /// Releases the lock, so that another node can use the directory. This node must not write to it afterwards.
@@ -241,7 +278,7 @@ impl DataDir {
         if env.disk.exists(&self.path.join(FILE))? {
             return Ok(());
         }
-        write_identity(env, &self.path, self.node, *membership, self.directory_id).await
+        self.write(env, *membership, &self.protections()).await
     }
 
     /// Durably makes the directory part of a cluster, if `may_replace` accepts its previous membership. Returns the
@@ -254,49 +291,58 @@ impl DataDir {
     ) -> io::Result<Membership> {
         let mut membership = self.membership.lock().await;
         if *membership != wanted && may_replace(*membership) {
-            write_identity(env, &self.path, self.node, wanted, self.directory_id).await?;
+            self.write(env, wanted, &self.protections()).await?;
             *membership = wanted;
             self.cluster_id.send_replace(wanted.cluster_id);
         }
         Ok(*membership)
     }
+
+    async fn write(
+        &self,
+        env: &Env,
+        membership: Membership,
+        protections: &Protections,
+    ) -> io::Result<()> {
+        let (path, node, directory_id) = (&self.path, self.node, self.directory_id);
+        let mut text = format!("version=1\nchronik.format={DISK_FORMAT}\n");
+        if let Some(cluster_id) = membership.cluster_id {
+            text += &format!("cluster.id={cluster_id}\n");
+        }
+        text += &format!("node.id={node}\ndirectory.id={directory_id}\n");
+        // Omit the initiator if it is this directory itself. A file without an initiator is read as having this directory
+        // as its initiator. That also covers the first version of the file, which has no initiator.
+        let is_this_directory = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
+        if let Some(by) = membership.initiator.filter(|by| !is_this_directory(by)) {
+            text += &format!("chronik.formed.by.node={}\n", by.node_id);
+            text += &format!("chronik.formed.by.directory={}\n", by.directory_id);
+        }
+        if !protections.0.is_empty() {
+            text += &format!("{PROTECTIONS}{protections}\n");
+        }
+        text += &checksum_line(&text);
+        let temporary = path.join("meta.properties.tmp");
+        let file = env.disk.open(&temporary, OpenMode::CreateOrOpen)?;
+        file.set_len(0)?;
+        file.commit(vec![Bytes::from(text)], 0).await?;
+        env.disk.rename(&temporary, &path.join(FILE))?;
+        env.disk.sync_dir(path).await?;
+        if let Some(parent) = path.parent() {
+            let parent = if parent.as_os_str().is_empty() {
+                Path::new(".")
+            } else {
+                parent
+            };
+            env.disk.sync_dir(parent).await?;
+        }
+        Ok(())
+    }
 }
 
-async fn write_identity(
-    env: &Env,
-    path: &Path,
-    node: NodeId,
-    membership: Membership,
-    directory_id: DirectoryId,
-) -> io::Result<()> {
-    let mut text = format!("version=1\nchronik.format={DISK_FORMAT}\n");
-    if let Some(cluster_id) = membership.cluster_id {
-        text += &format!("cluster.id={cluster_id}\n");
-    }
-    text += &format!("node.id={node}\ndirectory.id={directory_id}\n");
-    // Omit the initiator if it is this directory itself. A file without an initiator is read as having this directory
-    // as its initiator. That also covers the first version of the file, which has no initiator.
-    let is_this_directory = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
-    if let Some(by) = membership.initiator.filter(|by| !is_this_directory(by)) {
-        text += &format!("chronik.formed.by.node={}\n", by.node_id);
-        text += &format!("chronik.formed.by.directory={}\n", by.directory_id);
-    }
-    text += &checksum_line(&text);
-    let temporary = path.join("meta.properties.tmp");
-    let file = env.disk.open(&temporary, OpenMode::CreateOrOpen)?;
-    file.set_len(0)?;
-    file.commit(vec![Bytes::from(text)], 0).await?;
-    env.disk.rename(&temporary, &path.join(FILE))?;
-    env.disk.sync_dir(path).await?;
-    if let Some(parent) = path.parent() {
-        let parent = if parent.as_os_str().is_empty() {
-            Path::new(".")
-        } else {
-            parent
-        };
-        env.disk.sync_dir(parent).await?;
-    }
-    Ok(())
+fn protections_in(text: &[u8]) -> Protections {
+    let text = String::from_utf8_lossy(text);
+    let line = text.lines().find_map(|line| line.strip_prefix(PROTECTIONS));
+    Protections::parse(line.unwrap_or_default())
 }
 
 fn checksum_line(text: &str) -> String {
@@ -393,6 +439,14 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn the_stored_protections_of_version_1_are_read() {
+        let stored =
+            protections_in(b"version=1\r\nchronik.protections=1;acls,http-tls,secure-defaults\r\n");
+        assert_eq!(stored.to_string(), "1;acls,http-tls,secure-defaults");
+        assert_eq!(protections_in(b"version=1\n"), Protections::default());
+    }
+
     #[tokio::test]
     async fn the_directory_of_another_node_is_refused_with_advice_and_left_unchanged() {
         let env = Env {
@@ -403,7 +457,8 @@ mod tests {
             waits: chronik_io::Waits::default(),
         };
         let dir = tempfile::tempdir().unwrap();
-        let open = |node| DataDir::open(&env, dir.path(), NodeId::new(node), true);
+        let none = Protections::default();
+        let open = |node| DataDir::open(&env, dir.path(), NodeId::new(node), true, &none);
         let before = open(1).await.unwrap();
         before.release();
         let why = open(2).await.unwrap_err().to_string();

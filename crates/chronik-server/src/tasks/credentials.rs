@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::disconnects::Disconnects;
 use chronik_controller::{
     AlterToken, ControllerRequest, ControllerResponse, CreateAdmin, Credentials, TokenChange,
 };
@@ -74,10 +75,13 @@ async fn revoke_sessions(node: &Broker) {
     }
     let mut images = node.image.clone();
     let mut stored = Credentials::default();
+    let mut seen = Disconnects::of(&node.image());
     loop {
         let has_tokens = stored.tokens().next().is_some();
         let changed = async {
-            let changed = images.wait_for(|image| !image.credentials().is_shared_with(&stored));
+            let changed = images.wait_for(|image| {
+                !image.credentials().is_shared_with(&stored) || Disconnects::of(image) != seen
+            });
             changed.await.is_ok()
         };
         tokio::select! {
@@ -85,12 +89,12 @@ async fn revoke_sessions(node: &Broker) {
             is_running = changed => if !is_running { return },
             () = tokio::time::sleep(TOKEN_TICK), if has_tokens => {}
         }
+        let requests = Disconnects::of(&node.image());
+        let disconnected: Vec<_> = requests.since(&seen).collect();
         let current = || node.image().credentials().clone();
-        stored = node
-            .security
-            .sasl
-            .sessions
-            .revoke(current, node.env.clock.wall());
+        let sessions = &node.security.sasl.sessions;
+        stored = sessions.revoke(current, &disconnected, node.env.clock.wall());
+        seen = requests;
     }
 }
 

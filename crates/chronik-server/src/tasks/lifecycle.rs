@@ -186,6 +186,7 @@ async fn begin(node: &Broker, previous: &PreviousRun) -> Result<BrokerEpoch, Fai
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
     form(node, cluster_id).await?;
+    report_first_protections(node).await?;
     node.health.enter(Stage::Registering);
     let (index, broker_epoch) = register(node, previous, cluster_id).await?;
     tracing::info!(
@@ -373,6 +374,20 @@ async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     response.map_err(Failed::Refused)?;
     node.published(index).await;
     Ok(())
+}
+
+/// Gives a new cluster its protections. This precedes the first registration, so that no node ever serves without them.
+async fn report_first_protections(node: &Broker) -> Result<(), Failed> {
+    let own = node.config.own_protections();
+    if own.0.is_empty() || node.image().brokers().next().is_some() {
+        return Ok(());
+    }
+    let request = IncrementalAlterConfigs {
+        resources: vec![own.report_of(node.config.node_id)],
+        validate_only: false,
+    };
+    // A controller of an older release refuses the report, and its cluster has no protections.
+    submit(node, request).await.map(drop)
 }
 
 /// Makes the node's own `min.insync.replicas` the cluster default if the cluster has none. The value must be shared,

@@ -10,6 +10,7 @@ use chronik_controller::MetadataImage;
 use chronik_raft::MetadataFeed;
 use tokio::sync::watch;
 
+use super::protection_guard::ProtectionGuard;
 use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::peer::Peers;
@@ -33,6 +34,7 @@ pub(crate) async fn publish(
     coordinators: Coordinators,
     peers: Arc<Peers>,
     clients: Clients,
+    mut guard: ProtectionGuard,
     image: watch::Sender<Arc<MetadataImage>>,
 ) {
     let mut retry = tokio::time::interval(DURABILITY_RETRY);
@@ -49,6 +51,9 @@ pub(crate) async fn publish(
             update = feed.next() => update,
         };
         let Some(update) = update else { return };
+        if replicas.broker_epoch(&update.image).is_some() {
+            guard.check(&update.image).await;
+        }
         if !update.delta.brokers.is_empty() {
             peers.set_addresses(&update.image);
         }

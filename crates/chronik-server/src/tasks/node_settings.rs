@@ -1,4 +1,4 @@
-//! Shares this node's settings that delete data with the other nodes, through the metadata log.
+//! Shares this node's settings that delete data, and its protections, with the other nodes through the metadata log.
 //!
 //! Out of scope: choosing the safest value (`chronik-settings`: `safest`).
 
@@ -26,8 +26,10 @@ pub(crate) async fn share(node: Arc<Broker>) {
                 .running_node_without(ChronikVersion::SafeDefaults)
                 .is_none();
         if may_share {
-            let Some(alteration) = image.share_node_settings(me, shared_values(&node.config))
-            else {
+            let own = node.config.own_protections();
+            let protections = (image.protections_of(me) != own).then(|| own.report_of(me));
+            let settings = || image.share_node_settings(me, shared_values(&node.config));
+            let Some(alteration) = protections.or_else(settings) else {
                 break;
             };
             let request = IncrementalAlterConfigs {

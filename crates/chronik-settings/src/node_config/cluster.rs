@@ -79,6 +79,16 @@ impl NodeConfig {
         (!path.is_empty()).then(|| Path::new(path))
     }
 
+    /// Whether the node listens for other nodes according to its settings alone: they list other voters, a cluster to
+    /// join, or an internal listener.
+    pub fn has_internal_listener(&self) -> bool {
+        self.voters
+            .iter()
+            .any(|voter| voter.node_id != self.node_id)
+            || !self.join.is_empty()
+            || self.given("chronik.internal.listener").is_some()
+    }
+
     /// Whether a cluster secret is set, even if its file has not been read yet.
     pub(crate) fn has_cluster_secret(&self) -> bool {
         !self.cluster_secret.is_empty() || self.cluster_secret_file.is_some()

@@ -25,6 +25,7 @@ pub const GROUPS_CLAIM: &str = "chronik.sasl.oauthbearer.groups.claim";
 const JAAS: &str = "sasl.jaas.config";
 pub(crate) const ADMIN_USER: &str = "chronik.admin.user";
 pub const ADMIN_CREDENTIALS_FILE: &str = "chronik.admin.credentials.file";
+pub(crate) const PLAINTEXT_LOGINS: &str = "chronik.http.allow.plaintext.logins";
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
 /// The server callback handlers whose behaviour is built in, relative to the package [`KAFKA_SECURITY`].
 const HANDLERS: [&str; 4] = [
@@ -103,6 +104,8 @@ pub struct SaslConfig {
     /// Whether HTTP clients must log in. They must if any client listener uses SASL or requires client certificates.
     pub is_http_login_required: bool,
     pub is_metrics_open: bool,
+    /// Whether HTTP accepts passwords and tokens without TLS from other machines.
+    pub allows_plaintext_logins: bool,
     /// Whether the schema registry also serves clients without a login and without TLS.
     pub is_registry_anonymous: bool,
     /// `connection.failed.authentication.delay.ms` without a prefix.
@@ -163,12 +166,16 @@ impl NodeConfig {
             let default = (admin.clone(), Source::Default);
             self.values.insert(ADMIN_USER.to_owned(), default);
         }
+        self.make_admin_super_user();
+        Ok(self)
+    }
+
+    pub(crate) fn make_admin_super_user(&mut self) {
         if let Some((authorizer, admin)) =
             self.authorizer.as_mut().zip(self.sasl.admin_user.as_ref())
         {
             authorizer.super_users.extend([Principal::user(admin)]);
         }
-        Ok(self)
     }
 }
 
@@ -266,6 +273,7 @@ impl SaslConfig {
             http_failure_delay: node.millis("connection.failed.authentication.delay.ms"),
             is_registry_anonymous: node.text("chronik.registry.allow.anonymous") == "true",
             is_metrics_open: node.text("chronik.http.metrics.open") == "true",
+            allows_plaintext_logins: node.text(PLAINTEXT_LOGINS) == "true",
             listeners,
         })
     }

@@ -91,8 +91,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         APPLICATION_USERS,
         "",
         Kind::Text,
-        "Comma-separated names that OAuth tokens may have although they are those of super users or of users with a \
-         password. With single sign-on, other such tokens are refused.",
+        "Comma-separated names that OAuth tokens may have although they are those of super users or, with single \
+         sign-on, of users with a password. Other such tokens are refused.",
     ),
     plain(
         LOGIN_PARAMETERS,

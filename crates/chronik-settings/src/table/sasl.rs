@@ -85,6 +85,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Whether /metrics is served without a login and without ACLs. The metrics name topics and groups.",
     ),
     plain(
+        "chronik.http.allow.plaintext.logins",
+        "false",
+        Kind::Bool,
+        "Whether the HTTP listener and the schema registry accept passwords and tokens without TLS from other \
+         machines, such as a proxy that terminates TLS. It is implied in a cluster that was formed before 0.8.0.",
+    ),
+    plain(
         "chronik.registry.allow.anonymous",
         "false",
         Kind::Bool,

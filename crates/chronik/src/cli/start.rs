@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_cli::os::signals;
 use chronik_cli::{Failure, Outcome, Start, StartupFiles, Summary};
 use chronik_io::{Env, ExitCode};
-use chronik_server::{Node, Plugins, StartError};
+use chronik_server::{Node, Plugins, Protections, StartError};
 use chronik_settings::NodeConfig;
 use chronik_types::words::shell_word;
 use tokio::signal::unix::SignalKind;
@@ -16,6 +16,19 @@ use crate::{logging, os};
 /// The longest time that a node waits for its cluster before it tells the service manager that it has started. The time
 /// is limited because the wait also delays the machine's boot.
 const START_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Runs on a runtime of its own, because the node's runtime is built from the completed settings.
+pub(super) fn find_protections(config: &NodeConfig) -> Result<Option<Protections>, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime
+        .map_err(|error| Failure::new(ExitCode::Failure, format!("cannot start: {error}")))?;
+    let found =
+        runtime.block_on(async { chronik_server::find_protections(&Env::process(), config).await });
+    chronik_io::thread::stop_runtime(runtime);
+    Ok(found)
+}
 
 pub(super) fn run(start: Start) -> Outcome {
     let Start {

@@ -22,6 +22,7 @@ mod operations;
 mod page;
 mod pending_offsets;
 mod production;
+mod protections;
 mod registry;
 mod scenarios;
 mod scripts;

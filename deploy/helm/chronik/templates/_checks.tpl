@@ -51,7 +51,7 @@ To upgrade anyway, add --set skipChecksInRevision={{ .Release.Revision }}
 {{- $running := dig "data" "chronik.toml" "" . | include "chronik.internalTls" }}
 {{- if and (hasKey $steps $running) (hasKey $steps $wanted) (not (has (sub (get $steps $wanted) (get $steps $running) | int) (list -1 0 1))) }}
 {{- $order := lt (get $steps $running) (get $steps $wanted) | ternary "accept, then connect, then require" "connect, then accept, then off" }}
-{{- fail (printf "pods with chronik.internal.tls=%s cannot connect to %s, which has %s. Keep tls.existingSecret set, and upgrade with --set config.chronik.internal.tls=%s; let each rollout finish. Or %s. %s" $wanted $pod.metadata.name $running $order $restart (include "chronik.override" $)) }}
+{{- fail (printf "pods with chronik.internal.tls=%s cannot connect to %s, which has %s. Keep TLS on, and upgrade with --set config.chronik.internal.tls=%s; let each rollout finish. Or %s. %s" $wanted $pod.metadata.name $running $order $restart (include "chronik.override" $)) }}
 {{- end }}
 {{- end }}
 {{- range $pod.spec.containers }}

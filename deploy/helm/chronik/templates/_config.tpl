@@ -46,7 +46,7 @@
 {{- if include "chronik.isTrue" (.Values.backup).instanceCredentials }}
 {{- $_ := set $settings "chronik.remote.instance.credentials" true }}
 {{- end }}
-{{- if .Values.tls.existingSecret }}
+{{- if include "chronik.tlsSecret" . }}
 {{- $settings = merge $settings (dict
   "ssl.keystore.location" "/etc/chronik-tls/tls.crt"
   "chronik.ssl.key.location" "/etc/chronik-tls/tls.key"
@@ -54,10 +54,14 @@
   "chronik.internal.tls" "require"
   "chronik.http.tls" true) }}
 {{- end }}
-{{- if .Values.auth.existingSecret }}
+{{- if include "chronik.usersSecret" . }}
 {{- $settings = merge $settings (dict
   "chronik.admin.password.file" "/etc/chronik-users/admin"
   "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer") }}
+{{- end }}
+{{- if and (include "chronik.metricsUser" .) (not (include "chronik.tlsSecret" .)) }}
+{{- /* These values ask for a login of Prometheus without TLS. */}}
+{{- $_ := set $settings "chronik.http.allow.plaintext.logins" true }}
 {{- end }}
 {{- if (.Values.alerts).existingSecret }}
 {{- $_ := set $settings "chronik.alerts.format" (.Values.alerts.format | default "auto") }}
@@ -65,8 +69,8 @@
 {{- end }}
 {{- if (.Values.oidc).issuer }}
 {{- $oidc := .Values.oidc }}
-{{- if not (and $oidc.clientId $oidc.existingSecret .Values.auth.existingSecret) }}
-{{- fail "oidc.issuer needs oidc.clientId, oidc.existingSecret and auth.existingSecret" }}
+{{- if not (and $oidc.clientId $oidc.existingSecret (include "chronik.usersSecret" .)) }}
+{{- fail "oidc.issuer needs oidc.clientId, oidc.existingSecret and auth" }}
 {{- end }}
 {{- if and (kindIs "float64" $oidc.clientId) (gt (len (include "chronik.text" $oidc.clientId)) 15) }}
 {{- fail "oidc.clientId is too large a number for Helm to read exactly; put it in quotes" }}
@@ -106,14 +110,14 @@
 
 {{/* The default profile of commands in a node's pod; empty if they need none. */}}
 {{- define "chronik.profile" -}}
-{{- if or .Values.tls.existingSecret .Values.auth.existingSecret -}}
+{{- if or (include "chronik.tlsSecret" .) (include "chronik.usersSecret" .) -}}
 default = "admin"
 [profiles.admin]
 bootstrap = {{ include "chronik.bootstrap" . | toJson }}
-{{- if .Values.tls.existingSecret }}
+{{- if include "chronik.tlsSecret" . }}
 tls-ca = "/etc/chronik-tls/ca.crt"
 {{- end }}
-{{- if .Values.auth.existingSecret }}
+{{- if include "chronik.usersSecret" . }}
 sasl-username = "admin"
 sasl-password-file = "/etc/chronik-users/admin"
 {{- end }}

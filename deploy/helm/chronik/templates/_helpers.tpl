@@ -40,7 +40,7 @@ may be missing, and has its default in a template as well as in values.yaml.
 {{- end }}
 
 {{- define "chronik.protocol" -}}
-{{ if .Values.auth.existingSecret }}SASL_{{ end }}{{ if .Values.tls.existingSecret }}SSL{{ else }}PLAINTEXT{{ end }}
+{{ if include "chronik.usersSecret" . }}SASL_{{ end }}{{ if include "chronik.tlsSecret" . }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
 {{- define "chronik.image" -}}
@@ -65,8 +65,8 @@ app.kubernetes.io/component: node
 {{- if not (has $external.type (list "LoadBalancer" "NodePort")) }}
 {{- fail "external.type must be LoadBalancer or NodePort" }}
 {{- end }}
-{{- if not (or .Values.auth.existingSecret (include "chronik.isTrue" $external.allowWithoutAuth)) }}
-{{- fail "external.enabled would let every client outside Kubernetes read and delete all data: set auth.existingSecret, or external.allowWithoutAuth=true" }}
+{{- if not (or (include "chronik.usersSecret" .) (include "chronik.isTrue" $external.allowWithoutAuth)) }}
+{{- fail "external.enabled would let every client outside Kubernetes read and delete all data: set auth.enabled=true, or external.allowWithoutAuth=true" }}
 {{- end }}
 {{- end }}
 {{- toJson $external }}
@@ -81,8 +81,8 @@ app.kubernetes.io/component: node
 
 {{/* The user as which Prometheus logs in; empty if it needs none. */}}
 {{- define "chronik.metricsUser" -}}
-{{- if and (include "chronik.isTrue" (.Values.serviceMonitor).enabled) .Values.auth.existingSecret }}
-{{- include "chronik.text" .Values.serviceMonitor.user }}
+{{- if and (include "chronik.isTrue" (.Values.serviceMonitor).enabled) (include "chronik.usersSecret" .) }}
+{{- include "chronik.text" .Values.serviceMonitor.user | default (ternary "" "prometheus" (not (empty .Values.auth.existingSecret))) }}
 {{- end }}
 {{- end }}
 

@@ -9,8 +9,8 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{/* JSON with the `args`, `mounts` and `volumes` with which a command connects as the admin. */}}
 {{- define "chronik.adminLogin" -}}
 {{- $root := . }}
-{{- $users := include "chronik.text" ($root.Values.auth.existingSecret | default "") }}
-{{- $tls := include "chronik.text" ($root.Values.tls.existingSecret | default "") }}
+{{- $users := include "chronik.usersSecret" $root }}
+{{- $tls := include "chronik.tlsSecret" $root }}
 {{- $login := list "--bootstrap" (include "chronik.bootstrap" $root) }}
 {{- $mounts := list }}
 {{- $volumes := list }}

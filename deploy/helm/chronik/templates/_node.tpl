@@ -30,8 +30,8 @@
 {{- $envFrom := list }}
 {{- $mounts := list }}
 {{- $volumes := list }}
-{{- range $name, $values := dict "tls" .Values.tls "users" .Values.auth "backup" (.Values.backup | default dict) "oidc" (.Values.oidc | default dict) }}
-{{- with include "chronik.text" ($values.existingSecret | default "") }}
+{{- range $name, $secretName := dict "tls" (include "chronik.tlsSecret" .) "users" (include "chronik.usersSecret" .) "backup" (.Values.backup).existingSecret "oidc" (.Values.oidc).existingSecret }}
+{{- with include "chronik.text" ($secretName | default "") }}
 {{- $source := dict "secretName" . "defaultMode" 288 }}
 {{- if eq $name "users" }}
 {{- $_ := set $source "items" (list (dict "key" "admin" "path" "admin")) }}
@@ -55,7 +55,7 @@
 {{/* The pod template of the nodes. */}}
 {{- define "chronik.nodePod" -}}
 {{- $name := include "chronik.name" . }}
-{{- $scheme := ternary "HTTPS" "HTTP" (not (empty .Values.tls.existingSecret)) }}
+{{- $scheme := ternary "HTTPS" "HTTP" (not (empty (include "chronik.tlsSecret" .))) }}
 {{- $external := include "chronik.external" . | fromJson }}
 {{- $rackLabel := include "chronik.rackLabel" . }}
 {{- $isConfigured := or $external $rackLabel }}

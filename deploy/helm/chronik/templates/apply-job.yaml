@@ -20,7 +20,7 @@ data:
 ---
 {{- end }}
 {{- $command := concat (list "apply" "-f" "/etc/chronik-apply") (include "chronik.adminLogin" . | fromJson).args }}
-{{- if .Values.auth.existingSecret }}
+{{- if include "chronik.usersSecret" . }}
 {{- $command = concat $command (list "--password-dir" "/etc/chronik-users" "--registry-kafka-login") }}
 {{- end }}
 {{- /* For a tool that only renders the chart, every revision is the first. */}}

@@ -1,4 +1,4 @@
-{{- if and (include "chronik.isChecked" .) (include "chronik.text" .Values.checkSettings | default "true" | include "chronik.isTrue") }}
+{{- if and (include "chronik.isChecked" .) (not (include "chronik.createsSecret" .)) (include "chronik.text" .Values.checkSettings | default "true" | include "chronik.isTrue") }}
 {{- $name := include "chronik.name" . }}
 {{- $inputs := include "chronik.nodeInputs" . | fromJson }}
 apiVersion: v1

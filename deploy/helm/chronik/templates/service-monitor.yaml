@@ -4,7 +4,7 @@
 {{- $settings := dict }}
 {{- include "chronik.settings" (dict "config" .Values.config "to" $settings) }}
 {{- $isOpen := get $settings "chronik.http.metrics.open" | include "chronik.isTrue" }}
-{{- if and .Values.auth.existingSecret (not $user) (not $isOpen) }}
+{{- if and (include "chronik.usersSecret" .) (not $user) (not $isOpen) }}
 {{- fail "with auth, /metrics needs a login: set serviceMonitor.user to a key of auth.existingSecret, or config.chronik.http.metrics.open=true" }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
@@ -25,7 +25,7 @@ spec:
       relabelings:
         - {action: replace, targetLabel: job, replacement: {{ printf "chronik/%s/%s" .Release.Namespace .Release.Name | quote }}}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
-      {{- with include "chronik.text" (.Values.tls.existingSecret | default "") }}
+      {{- with include "chronik.tlsSecret" . }}
       scheme: https
       tlsConfig:
         ca:
@@ -36,7 +36,7 @@ spec:
 {{- if $user }}
       basicAuth:
         username: {name: {{ $name }}-metrics, key: username}
-        password: {name: {{ include "chronik.text" .Values.auth.existingSecret | quote }}, key: {{ quote $user }}}
+        password: {name: {{ include "chronik.usersSecret" . | quote }}, key: {{ quote $user }}}
 ---
 apiVersion: v1
 kind: Secret

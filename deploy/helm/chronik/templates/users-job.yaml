@@ -1,6 +1,6 @@
 {{- $users := .Values.auth.users | default list }}
-{{- if and $users (not .Values.auth.existingSecret) }}
-{{- fail "auth.users needs auth.existingSecret, with a password for each user" }}
+{{- if and $users (not (include "chronik.usersSecret" .)) }}
+{{- fail "auth.users needs auth.enabled=true, or auth.existingSecret with a password for each user" }}
 {{- end }}
 {{- with include "chronik.metricsUser" . }}
 {{- $users = append $users (dict "name" . "acls" (list (list "--operation" "describe" "--cluster"))) }}

@@ -8,7 +8,7 @@ use crate::args::{flag, option};
 use crate::connection::with_registry_options;
 use crate::consume::parse_offset;
 use crate::consume::selection::{encoding_option, filter_option};
-use crate::{cluster, output, partitions};
+use crate::{cluster, open_target, output, partitions};
 
 pub(in crate::topic) fn command() -> Command {
     let command = Command::new("copy")
@@ -41,12 +41,16 @@ pub(in crate::topic) fn command() -> Command {
     with_registry_options(command)
 }
 
-fn copying() -> [Arg; 9] {
+fn copying() -> [Arg; 10] {
     [
         flag(
             "redrive",
             "Send each dead letter of a share group, Kafka Connect or Spring back to the topic that its headers name",
         ),
+        option("redrive-to", "TOPIC,...", "The topics that dead letters may return to; needed in a cluster with ACLs")
+            .action(clap::ArgAction::Append)
+            .value_delimiter(',')
+            .conflicts_with("TARGET"),
         option("max-redrives", "N", "Skip a dead letter whose record was already sent back this often [default: 3]")
             .value_parser(value_parser!(u32).range(1..))
             .conflicts_with("TARGET"),
@@ -130,8 +134,9 @@ fn selecting() -> [Arg; 13] {
     ]
 }
 
-fn target() -> [Arg; 4] {
+fn target() -> [Arg; 5] {
     [
+        open_target::allowing_flag(),
         option(
             "target-profile",
             "NAME",
@@ -157,6 +162,7 @@ pub(super) fn copy_options(args: &ArgMatches) -> CopyOptions {
     let route = match text("TARGET") {
         Some(topic) => Route::Topic(topic.to_owned()),
         None => Route::Redrive {
+            topics: None,
             returns_max: args
                 .get_one("max-redrives")
                 .copied()

@@ -189,6 +189,8 @@ async fn open(call: &Call, request: &Request) -> Result<Copier, ApiError> {
             Route::Topic(target.clone())
         }
         (None, true) => Route::Redrive {
+            // The dialog previews the topics that the letters name.
+            topics: None,
             returns_max: REDRIVES_MAX_DEFAULT,
         },
         _ => {

@@ -1,6 +1,6 @@
 // The routes about alerts, the security check, and how clients connect.
 
-import { about, array, boolean, choice, integer, object, string } from "../schema";
+import { about, array, boolean, choice, integer, nullable, object, string } from "../schema";
 import { maybeString, nodes, unavailable } from "./common";
 import { finding } from "./diagnostics";
 
@@ -12,7 +12,12 @@ const deliveries = object({
 export const operationRoutes = {
   "GET /connection": {
     summary: "The addresses and the security of the first Kafka listener",
-    response: object({ bootstrap_servers: array(string), protocol: string, mechanisms: array(string) }),
+    response: object({
+      bootstrap_servers: array(string),
+      protocol: string,
+      mechanisms: array(string),
+      registry: nullable(object({ scheme: string, port: integer })),
+    }),
   },
   "GET /alerts": {
     summary: "All findings with the state of their alerts, and the mutes",

@@ -15,6 +15,8 @@ interface Target {
   hasTls: boolean;
   /** Undefined without SASL. */
   mechanism?: string;
+  /** The URLs of the schema registry; empty without one. */
+  registries: string[];
 }
 
 const TABS = { java: "Java", librdkafka: "librdkafka", python: "Python", javascript: "KafkaJS", chronik: "chronik" };
@@ -32,10 +34,12 @@ function librdkafka({ servers, protocol, hasTls, mechanism }: Target): string[][
           ["sasl.password", "PASSWORD"],
         ]
       : []),
+    ["socket.timeout.ms", "10000"],
+    ["request.timeout.ms", "5000"],
   ];
 }
 
-function java({ servers, protocol, hasTls, mechanism }: Target): (string | false | undefined)[] {
+function java({ servers, protocol, hasTls, mechanism, registries }: Target): (string | false | undefined)[] {
   const module = mechanism === "PLAIN" ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
   return [
     `bootstrap.servers=${servers.join(",")}`,
@@ -44,6 +48,11 @@ function java({ servers, protocol, hasTls, mechanism }: Target): (string | false
     mechanism && `sasl.mechanism=${mechanism}`,
     mechanism &&
       `sasl.jaas.config=org.apache.kafka.common.security.${module} required username="USER" password="PASSWORD";`,
+    "request.timeout.ms=8000\nsocket.connection.setup.timeout.ms=3000",
+    registries.length > 0 && `schema.registry.url=${registries.join(",")}`,
+    registries.length > 0 && mechanism && "basic.auth.credentials.source=SASL_INHERIT",
+    registries[0]?.startsWith("https") &&
+      "schema.registry.ssl.truststore.type=PEM\nschema.registry.ssl.truststore.location=ca.pem",
   ];
 }
 
@@ -56,7 +65,9 @@ const SETTINGS: Record<string, (target: Target) => (string | false | undefined)[
     `  brokers: ${JSON.stringify(servers)},`,
     hasTls && '  ssl: { ca: [fs.readFileSync("ca.pem", "utf8")] },',
     mechanism && `  sasl: { mechanism: "${mechanism.toLowerCase()}", username: "USER", password: "PASSWORD" },`,
+    "  requestTimeout: 6500,",
     "});",
+    "const producer = kafka.producer({ metadataMaxAge: 3000 });",
   ],
   chronik: ({ servers, hasTls, mechanism }) => [
     [
@@ -82,9 +93,12 @@ export function ConnectPage({ tab }: { tab: string }): JSX.Element {
 }
 
 function Settings({ connection, client }: { connection: Connection; client: string }): JSX.Element {
-  const { bootstrap_servers: servers, protocol, mechanisms } = connection;
+  const { bootstrap_servers: servers, protocol, mechanisms, registry } = connection;
   const mechanism = PREFERRED_MECHANISMS.find((name) => mechanisms.includes(name));
-  const target = { servers, protocol, hasTls: protocol.endsWith("SSL"), mechanism };
+  const registries = registry
+    ? [...new Set(servers.map((server) => `${registry.scheme}://${server.replace(/\d+$/, String(registry.port))}`))]
+    : [];
+  const target = { servers, protocol, hasTls: protocol.endsWith("SSL"), mechanism, registries };
   const lines = (Object.hasOwn(SETTINGS, client) && SETTINGS[client]) || java;
   const text = lines(target).filter(Boolean).join("\n");
   return (
@@ -107,6 +121,11 @@ function Settings({ connection, client }: { connection: Connection; client: stri
           <li>Add the settings of {mechanisms.join(" or ")} for your identity provider.</li>
         )}
         {protocol === "SSL" && <li>Add a client certificate if the listener requires one.</li>}
+        {registries.length > 0 && (
+          <li>
+            The schema registry is at <code>{registries.join(",")}</code>, with the same login.
+          </li>
+        )}
         <li>These are the addresses of the first listener. Clients must be able to reach each of them.</li>
       </ul>
     </Section>

@@ -1,7 +1,10 @@
 //! Reads the groups from a token's claims. The token is rejected if the list cannot be read in full, because a DENY
 //! could otherwise be missed.
 
-use chronik_types::Groups;
+use std::collections::BTreeSet;
+
+use chronik_controller::acl::{Acls, Permission};
+use chronik_types::{CollectBTree, Groups};
 use serde_json::Value;
 
 use super::TokenError;
@@ -38,7 +41,45 @@ pub fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
     Ok(Groups::named(names))
 }
 
-pub(crate) fn has_claim(claims: &Value, path: &str) -> bool {
+/// Whether a token that lacks the configured claim names, in any other claim, a group that has a DENY ACL. That shows
+/// that the configured name may be wrong. The lack alone does not, because providers omit an empty list.
+pub fn may_be_denied(claims: &Value, acls: &Acls) -> bool {
+    let denied: BTreeSet<_> = acls
+        .iter()
+        .filter(|acl| acl.permission == Permission::Deny)
+        .filter_map(|acl| acl.principal.strip_prefix(Groups::PREFIX))
+        .collect_btree();
+    let is_linked = ["_claim_names", "hasgroups"]
+        .iter()
+        .any(|name| claims.get(name).is_some());
+    // These claims name the token's owner, client and audience, which often share their name with a group.
+    let is_identity = |name: &str| {
+        matches!(
+            name,
+            "sub" | "aud" | "azp" | "client_id" | "preferred_username"
+        )
+    };
+    let mut others = claims
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, _)| !is_identity(name));
+    !denied.is_empty() && (is_linked || others.any(|(_, value)| names_any(value, &denied)))
+}
+
+fn names_any(value: &Value, names: &BTreeSet<&str>) -> bool {
+    match value {
+        Value::String(text) => names.contains(text.as_str()),
+        Value::Array(items) => items.iter().any(|item| names_any(item, names)),
+        Value::Object(fields) => fields
+            .iter()
+            .any(|(key, value)| names.contains(key.as_str()) || names_any(value, names)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}
+
+/// Whether the token has a claim at `path`.
+pub fn has_claim(claims: &Value, path: &str) -> bool {
     matches!(find(claims, path), Ok(Some(value)) if !value.is_null())
 }
 

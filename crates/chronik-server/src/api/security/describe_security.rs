@@ -65,6 +65,12 @@ impl Handler for DescribeSecurity {
             entry_points: entry_points.map(describe).collect(),
             certificates,
             findings,
+            protections: node
+                .image()
+                .protections()
+                .optional_names()
+                .map(Into::into)
+                .collect(),
             ..Response::default()
         }
         .into()

@@ -31,7 +31,7 @@ use super::login::Client;
 
 const UNEXPECTED_TLS: &str = "the client uses HTTPS, and chronik.http.tls is false";
 const EXPECTED_TLS: &str = "the client uses plain HTTP, and chronik.http.tls is true";
-const USE_HTTPS: &str =
+pub(super) const USE_HTTPS: &str =
     "this port uses HTTPS: write https:// in the address, or give `chronik health` --tls-ca FILE\n";
 const UNMAPPED_CERTIFICATE: &str =
     "no rule of ssl.principal.mapping.rules matches the client's certificate";
@@ -133,7 +133,8 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
             };
             match halves {
                 Ok((read, write, certificate)) => {
-                    let router = router.layer(Extension(Client::new(peer, certificate)));
+                    let client = Client::new(peer, !is_plain, certificate);
+                    let router = router.layer(Extension(client));
                     serve(tokio::io::join(read, write), router, flag, reuse).await;
                 }
                 Err(error) => log_failed_handshake(peer, &error),

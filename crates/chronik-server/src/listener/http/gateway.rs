@@ -25,7 +25,7 @@ use chronik_types::{CollectBTree, NodeId, Principal};
 
 use super::super::sessions::{self, Refusal, Token};
 use super::Pages;
-use super::login::{Client, log_in};
+use super::login::{Client, NEEDS_HTTPS, log_in};
 use crate::broker::CONSOLE_LISTENER;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
@@ -48,7 +48,7 @@ pub enum LoginError {
     Rejected,
     /// The node cannot check the credentials now, for this reason.
     Unavailable(String),
-    /// A single sign-on is refused, for this reason.
+    /// A single sign-on or a password is refused, for this reason.
     SignOnRefused(String),
     /// A single sign-on cannot be checked now, for this reason.
     SignOnUnavailable(String),
@@ -153,6 +153,9 @@ impl Gateway {
         let is_required = node.config.sasl.is_http_login_required;
         let header = request.headers.get(AUTHORIZATION).filter(|_| is_required);
         let identity = match (header, client.certificate_login(node)) {
+            (Some(_), _) if !client.may_send_secret(node) => {
+                return Err(LoginError::SignOnRefused(NEEDS_HTTPS.to_owned()));
+            }
             (Some(header), _) => match Box::pin(log_in(node, client, header)).await {
                 Ok(identity) => identity,
                 Err(failure @ Failure::Unavailable(_)) => {

@@ -33,11 +33,17 @@ use crate::services::Services;
 
 /// The name of this listener in the audit log and in metrics.
 const LISTENER: &str = "http";
+/// The routes that need no login.
+pub(super) const PROBES: [&str; 4] = ["livez", "readyz", "can-restart", "caught-up"];
+
+pub(super) const NEEDS_HTTPS: &str = "a password or token from another machine needs HTTPS; set chronik.http.tls=true, \
+    or chronik.http.allow.plaintext.logins=true on a trusted network";
 
 /// The client of a connection.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) peer: SocketAddr,
+    pub(super) is_encrypted: bool,
     /// The principal of the client's verified certificate.
     pub(super) certified: Option<Principal>,
     /// When the client's certificate expires.
@@ -55,13 +61,18 @@ struct Login {
 
 impl Client {
     /// `certificate` has the principal and the expiry time, in seconds since 1970.
-    pub(super) fn new(peer: SocketAddr, certificate: Option<(Principal, u64)>) -> Self {
+    pub(super) fn new(
+        peer: SocketAddr,
+        is_encrypted: bool,
+        certificate: Option<(Principal, u64)>,
+    ) -> Self {
         // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let (certified, not_after) = certificate.unzip();
         let millis = not_after.and_then(|seconds| i64::try_from(seconds).ok()?.checked_mul(1000));
         Self {
             peer,
+            is_encrypted,
             certified,
             certificate_expiry: millis.map(Timestamp::from_millis),
             login: Arc::default(),
@@ -94,6 +105,13 @@ impl Client {
         Ok(principal)
     }
 
+    /// Whether the node accepts a password or a token on this connection.
+    pub(super) fn may_send_secret(&self, node: &Broker) -> bool {
+        self.is_encrypted
+            || self.peer.ip().is_loopback()
+            || node.config.sasl.allows_plaintext_logins
+    }
+
     /// Whether `max.connections.per.ip` is 0 for the client's address.
     pub(super) fn is_excluded(&self, node: &Broker) -> bool {
         let image = &node.image();
@@ -118,7 +136,7 @@ impl Client {
         let is_accepted = if grant.account.is_some() {
             node.security.oidc.is_some()
         } else if grant.has_secret {
-            !logins.listeners.is_empty()
+            !logins.listeners.is_empty() && self.may_send_secret(node)
         } else {
             logins.accepts_certificate
         };
@@ -193,7 +211,7 @@ pub(super) async fn check_address(
 }
 
 /// The first segment of the path.
-fn route(request: &Request) -> &str {
+pub(super) fn route(request: &Request) -> &str {
     request.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
@@ -214,9 +232,13 @@ pub(super) async fn identify(
     if is_open || matches!(route, "livez" | "readyz") {
         return next.run(request).await;
     }
-    let is_probe = matches!(route, "can-restart" | "caught-up");
+    let is_probe = PROBES.contains(&route);
     let is_required = node.config.sasl.is_http_login_required;
     let header = request.headers().get(AUTHORIZATION).filter(|_| is_required);
+    // Refuse without a challenge, which would invite the client to send its password.
+    if is_required && !client.may_send_secret(node) && (header.is_some() || !is_probe) {
+        return (StatusCode::FORBIDDEN, format!("{NEEDS_HTTPS}\n")).into_response();
+    }
     let principal = match header.cloned() {
         Some(header) => match Box::pin(log_in(node, &client, &header)).await {
             Ok(identity) => Some(identity.principal),

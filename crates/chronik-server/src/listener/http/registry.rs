@@ -156,6 +156,10 @@ async fn identify(
 ) -> Result<Principal, RegistryResponse> {
     let has_logins = node.config.sasl.is_http_login_required;
     let is_required = node.config.is_registry_login_required();
+    if has_logins && !client.may_send_secret(node) && (is_required || header.is_some()) {
+        let text = format!("The request is refused: {}", login::NEEDS_HTTPS);
+        return Err(RegistryResponse::error(403, 40301, &text));
+    }
     let unauthorized = |text| RegistryResponse::error(401, 40101, text);
     match (
         header.filter(|_| has_logins),

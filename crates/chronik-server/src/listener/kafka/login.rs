@@ -22,7 +22,7 @@ use chronik_protocol::{
     ApiKey, Limits, Request, Response, Rope, decode_request_header, encode_response,
 };
 use chronik_security::sasl::failure::Failure;
-use chronik_security::sasl::sessions::{Registration, Revocation};
+use chronik_security::sasl::sessions::{Login, Registration, Revocation};
 use chronik_security::sasl::{CredentialSource, Identity};
 use chronik_settings::sasl::{Mechanism, SaslListener};
 use chronik_types::{ErrorCode, Instant};
@@ -153,7 +153,8 @@ impl Connection {
         let success = self.authenticate(None).await?;
         self.reader.set_login_bytes_max(usize::MAX);
         let source = success.identity.source.clone();
-        let (registration, revocation) = self.node.security.sasl.sessions.register(source);
+        let login = Login::new(source, self.node.image().credentials());
+        let (registration, revocation) = self.node.security.sasl.sessions.register(login);
         self.session = Some(Session {
             mechanism: success.mechanism,
             expiry: success.expiry,
@@ -172,7 +173,9 @@ impl Connection {
             session.expiry = success.expiry;
             session.next_reauthentication = began + REAUTHENTICATION_SPACING;
             let source = success.identity.source.clone();
-            session.registration.replace(source);
+            session
+                .registration
+                .replace(Login::new(source, self.node.image().credentials()));
         }
         self.begin_session(success).await
     }

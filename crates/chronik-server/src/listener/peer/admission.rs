@@ -59,13 +59,13 @@ impl Admission {
         }
     }
 
-    /// Whether a request is served. `Introduce` is always allowed, because it is read-only and the voters need that
-    /// request to form a cluster.
+    /// Whether a request is served. `Introduce` and `Protections` are always allowed, because they are read-only and
+    /// the voters need them to form a cluster.
     pub(super) const fn permits(self, key: Option<PeerApiKey>) -> bool {
         matches!(
             (self, key),
             (Self::Admitted, _)
-                | (_, Some(PeerApiKey::Introduce))
+                | (_, Some(PeerApiKey::Introduce | PeerApiKey::Protections))
                 | (
                     Self::Undecided,
                     Some(PeerApiKey::Form | PeerApiKey::Raft(_))
@@ -139,9 +139,16 @@ mod tests {
             let keys = (0..=u16::MAX).filter_map(PeerApiKey::from_code);
             keys.filter(|key| verdict.permits(Some(*key))).collect()
         };
-        assert_eq!(permitted(Admission::NotMember), [PeerApiKey::Introduce]);
+        assert_eq!(
+            permitted(Admission::NotMember),
+            [PeerApiKey::Introduce, PeerApiKey::Protections]
+        );
         let mut forming = RpcKind::ALL.map(PeerApiKey::Raft).to_vec();
-        forming.extend([PeerApiKey::Introduce, PeerApiKey::Form]);
+        forming.extend([
+            PeerApiKey::Introduce,
+            PeerApiKey::Form,
+            PeerApiKey::Protections,
+        ]);
         assert_eq!(permitted(Admission::Undecided), forming);
     }
 }

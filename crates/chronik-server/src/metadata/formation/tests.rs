@@ -35,7 +35,7 @@ async fn formation(dir: &std::path::Path, with_majority: bool) -> Formation {
         exit: Exit::with(|code, reason| panic!("{code:?}: {reason}")),
         waits: chronik_io::Waits::default(),
     };
-    let data_dir = DataDir::open(&env, dir, NodeId::new(2), false).await;
+    let data_dir = DataDir::open(&env, dir, NodeId::new(2), false, &Default::default()).await;
     let data_dir = Arc::new(data_dir.unwrap());
     let me = Member {
         node_id: NodeId::new(2),

@@ -587,6 +587,8 @@ fn cluster_apis(t: &mut Table) {
     t.add(0, alter, m::ImportTransactionsRequest::default());
     t.add(0, alter, m::ImportBatchesRequest::default());
     t.add(0, alter, m::SalvageLogsRequest::default());
+    t.add(0, alter, m::AlterSecurityRequest::default());
+    t.add(0, alter, m::RecordCopiedAclsRequest::default());
     t.add(
         0,
         alter,

@@ -18,7 +18,7 @@ chmod +x restart
 "#;
 
 /// Runs a script, and checks that its output has these texts in this order.
-fn check(script: &str, expected: &[&str]) {
+pub(super) fn check(script: &str, expected: &[&str]) {
     let printed = run(format!("{OWN_LOOPBACK_NETWORK}{HELPERS}{script}"));
     let lines = printed.lines().filter(|line| !line.starts_with('+'));
     let output = lines.collect::<Vec<_>>().join("\n") + "\n";
@@ -32,7 +32,7 @@ fn check(script: &str, expected: &[&str]) {
 }
 
 #[test]
-fn a_generated_cluster_is_secure_and_a_node_without_the_authorizer_is_a_problem() {
+fn a_generated_cluster_is_secure_and_a_node_that_lets_everyone_in_is_a_problem() {
     let script = r#"
 chronik cluster init --dir prod $net.1 $net.2 $net.3 --racks a,b,c
 fails grep -rlF -e "$(cat prod/admin.password)" -e "$(sed -n 3p prod/ca-key.pem)" prod/$net.*
@@ -47,11 +47,11 @@ echo '"string"' | chronik schema register orders-value -
 chronik schema list --command-config shop.properties
 echo first | chronik produce orders --command-config shop.properties
 fails chronik topic delete orders --command-config shop.properties
-sed -i /^authorizer/d prod/$net.2/chronik.toml
+echo allow.everyone.if.no.acl.found = true >>prod/$net.2/chronik.toml
 fails chronik cluster rolling-restart --nodes 2 --timeout 5s -- ./restart {host}
 fails chronik cluster status
 fails chronik security check
-chronik cluster status --command-config shop.properties 2>&1 | fails grep authorizer
+chronik cluster status --command-config shop.properties 2>&1 | fails grep allow.everyone
 "#;
     check(
         script,
@@ -63,7 +63,7 @@ chronik cluster status --command-config shop.properties 2>&1 | fails grep author
             "not authorized",
             "stopped at node 2: waited 5 s until the node is back: clients can bypass",
             "NOT healthy",
-            "the authorizer (authorizer.class.name) is disabled on node 2 but enabled on nodes 1, 3",
+            "allow.everyone.if.no.acl.found is true on node 2 but false on nodes 1, 3",
             "\nsecurity_settings_differ (nodes",
         ],
     );
@@ -150,6 +150,7 @@ chronik cluster init --dir prod a b c d e --racks x,x,y,y,z --backup s3://backup
 sha256sum --check --quiet sums
 fails chronik cluster init --dir prod a b c
 fails chronik cluster init --dir prod a b c d e --alerts https://alerts.example/hook
+CHRONIK_ALERTS_URL=https://alerts.example/hook fails chronik cluster init --dir prod a b c d e
 fails chronik cluster add-host --dir prod f
 fails chronik cluster init --dir other/prod a
 fails chronik cluster init --dir other a:1
@@ -165,6 +166,7 @@ chronik config check one/fd00__1/chronik.toml
             "the nodes have no credentials for the bucket",
             "is complete already",
             "`chronik cluster add-host` adds a host",
+            "put it into the variable CHRONIK_ALERTS_URL",
             "has another chronik.alerts.url",
             "pass --rack RACK",
             "the profile prod exists",

@@ -171,3 +171,40 @@ fn where_the_listener_takes_only_oauth_tokens_http_takes_no_password() {
         401
     );
 }
+
+#[test]
+fn a_changed_password_closes_its_connections_and_removes_its_tokens_on_request() {
+    let dir = data_dir();
+    let node = launcher(dir.path(), &[(KEY, "key")]).start().unwrap();
+    let mut jaas = connect_as(&node, "PLAIN", "jaas", "jaas-hunter2");
+    let mut open =
+        [SHA256, SHA512, "PLAIN"].map(|of| connect_as(&node, of, "admin", ADMIN_PASSWORD));
+    let token = create(&mut open[0], None, -1);
+    let mut delegate = with_token(&node, SHA256, &token).unwrap();
+    let set_password = |old: &str, new: &str, flags: &[&str]| {
+        let output = std::process::Command::new(BINARY)
+            .args([
+                "user",
+                "set-password",
+                "admin",
+                "--sasl-username",
+                "admin",
+                "-b",
+                &node.kafka,
+            ])
+            .args(flags)
+            .envs([
+                ("CHRONIK_SASL_PASSWORD", old),
+                ("CHRONIK_NEW_PASSWORD", new),
+            ])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    set_password(ADMIN_PASSWORD, "second", &[]);
+    assert!(open.iter_mut().all(Client::is_served) && delegate.is_served());
+    set_password("second", "third", &["--disconnect"]);
+    open.iter_mut().for_each(Client::expect_close);
+    delegate.expect_close();
+    assert!(jaas.is_served() && log_in(&node, "admin", "third").is_served());
+}

@@ -173,3 +173,58 @@ fn before_level_19_no_single_sign_on_begins() {
         chronik_testkit::http::send(&node.http, "POST /api/v1/oidc/login", "", &body).unwrap();
     assert!(response.body().contains("needs level 19"), "{response:?}");
 }
+
+fn with_claims(subject: &str, mut claims: serde_json::Value) -> String {
+    let expiry = wire::recent() / 1000 + 3600;
+    for (name, value) in [
+        ("iss", json!("idp")),
+        ("aud", json!("kafka")),
+        ("sub", json!(subject)),
+        ("exp", json!(expiry)),
+    ] {
+        claims[name] = value;
+    }
+    sign(1, &claims)
+}
+
+#[test]
+fn a_misspelt_claim_lifts_no_deny_and_a_token_without_groups_keeps_its_rights() {
+    let dir = data_dir();
+    let node = start(dir.path());
+    let mut admin = allow_staff_and_deny_guests(&node);
+    add_acl(&mut admin, "User:alice", ALLOW, ALL, ORDERS);
+    for (claims, expected) in [
+        (json!({}), 0),
+        (json!({"roles": ["staff"]}), 0),
+        (json!({"groups": [], "roles": ["guests"]}), 0),
+        (json!({"Groups": ["staff", "guests"]}), DENIED),
+        (json!({"realm_access": {"roles": ["guests"]}}), DENIED),
+        (json!({"_claim_names": {"roles": "src1"}}), DENIED),
+    ] {
+        let mut client = connect(&node);
+        client
+            .bearer(&with_claims("alice", claims.clone()))
+            .unwrap();
+        assert_eq!(produce(&mut client), expected, "{claims}");
+    }
+}
+
+#[test]
+fn a_token_is_a_super_user_only_if_its_subject_is_listed_as_an_application() {
+    let dir = data_dir();
+    let mut launcher = launcher(dir.path(), &[("super.users", "User:root;User:deploy")]);
+    let launcher = with_groups(&mut launcher, dir.path());
+    let node = launcher
+        .setting("chronik.oidc.application.users", "deploy")
+        .start()
+        .unwrap();
+    for subject in ["admin", "root", "ANONYMOUS"] {
+        assert_eq!(
+            connect(&node).bearer(&with_claims(subject, json!({}))),
+            failed(INVALID)
+        );
+    }
+    let mut client = connect(&node);
+    client.bearer(&with_claims("deploy", json!({}))).unwrap();
+    assert_eq!(produce(&mut client), 0);
+}
