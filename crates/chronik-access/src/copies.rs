@@ -1,6 +1,6 @@
-//! Refuses a copy after which more clients could read the records than before.
+//! Finds the copies that would let a client read or write records without the right to.
 
-use chronik_client::Client;
+use chronik_client::{Client, ClientError};
 use chronik_types::{ErrorCode, Principal};
 
 use crate::authorizer::{ALLOW_EVERYONE, authorizer_config};
@@ -18,10 +18,10 @@ pub struct Restrictions {
 
 impl Restrictions {
     /// Examines a client's cluster. A cluster counts as needing a login if this client has one.
-    pub async fn of(client: &Client) -> Result<Self, chronik_client::ClientError> {
+    pub async fn of(client: &Client) -> Result<Self, ClientError> {
         let has_authorizer = match client.acls().await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => false,
-            Err(chronik_client::ClientError::Version { .. }) => false,
+            Err(ClientError::Version { .. }) => false,
             Err(error) if error.code() != Some(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(error);
             }
@@ -58,6 +58,13 @@ impl Restrictions {
             None
         }
     }
+}
+
+/// Returns the topics that a redrive may write to if its operator names none, or `None` for any. Each producer of dead
+/// letters can name any topic, so in a cluster with ACLs it could otherwise write there with the operator's rights.
+pub async fn redrive_default(client: &Client) -> Result<Option<Vec<String>>, ClientError> {
+    let restrictions = Box::pin(Restrictions::of(client)).await?;
+    Ok(restrictions.has_authorizer.then(Vec::new))
 }
 
 #[cfg(test)]

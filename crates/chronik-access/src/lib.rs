@@ -9,6 +9,6 @@ mod names;
 mod users;
 
 pub use self::authorizer::{ALLOW_EVERYONE, SUPER_USERS, authorizer_config, opening_risk};
-pub use self::copies::Restrictions;
+pub use self::copies::{Restrictions, redrive_default};
 pub use self::names::{check_new_acl, check_new_user, parse_principal};
 pub use self::users::{RemovedRights, check_deletion, delete_credentials, remove_rights};

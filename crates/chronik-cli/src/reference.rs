@@ -121,7 +121,9 @@ fn section(path: &str, command: &Command) -> String {
     let mut text = format!("\n## {path}\n\n{about}.\n\n```text\n{usage}\n```\n");
     // Omit the node setting flags from the section on `config check`, because they are already listed under `chronik
     // start`.
-    let args = command.get_arguments().filter(|arg| arg.get_id() != "help");
+    let args = command
+        .get_arguments()
+        .filter(|arg| arg.get_id() != "help" && !arg.is_hide_set());
     let args = args.filter(|arg| !is_connection_option(arg) && !is_registry_option(arg));
     let (repeated, listed): (Vec<_>, Vec<_>) =
         args.partition(|arg| setting(arg).is_some() && path == "chronik config check");

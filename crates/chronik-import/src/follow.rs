@@ -32,6 +32,7 @@ use topics::Topics;
 
 /// The settings of all topics are read only once in this many rounds, because the responses are large.
 const ROUNDS_PER_SETTINGS: u64 = 6;
+const ACLS_PER_REQUEST: usize = 500;
 const DELAYED_ROUNDS_MAX: u32 = 12;
 const DELAYED: &str =
     "the offsets of some groups are not copied, because their coordinators are slow or down";

@@ -108,8 +108,7 @@ impl NodeTls {
         let listeners = names.into_iter().map(|name| {
             let listener = TlsListener::load(config, name).map(Arc::new);
             let setting = format!("{name}.tls");
-            let is_implied =
-                config.values.contains_key(&setting) && config.given(&setting).is_none();
+            let is_implied = config.inferred_settings().contains(&setting.as_str());
             let origin = if is_implied {
                 format!(" ({setting} is not set, and follows from the cluster's TLS)")
             } else {

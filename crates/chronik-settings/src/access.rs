@@ -14,7 +14,8 @@ use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 pub(crate) const CLIENT_AUTH: &str = "ssl.client.auth";
 /// The settings that show that a listener was meant to have TLS.
 pub(crate) const KEY_STORES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
-const TRUST_STORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
+pub(crate) const TRUST_STORES: [&str; 2] =
+    ["ssl.truststore.location", "ssl.truststore.certificates"];
 
 /// What is known about an HTTP client from its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,8 +102,11 @@ impl NodeConfig {
 
     /// Whether `chronik.oidc.application.users` allows OAuth tokens with this subject.
     pub fn is_application_user(&self, subject: &str) -> bool {
-        let mut names = self.text(APPLICATION_USERS).split(',');
-        names.any(|name| name.trim() == subject)
+        let mut names = self
+            .text(APPLICATION_USERS)
+            .split([',', ';'])
+            .map(str::trim);
+        names.any(|name| name.strip_prefix("User:").unwrap_or(name) == subject)
     }
 
     /// Whether an OAuth token must not log in as this user, because the identity provider would then decide who is a

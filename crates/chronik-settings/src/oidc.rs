@@ -238,6 +238,12 @@ mod tests {
     }
 
     #[test]
+    fn single_sign_on_needs_an_authorizer() {
+        let mut config = resolve(&format!("{COMPLETE} authorizer.class.name=")).unwrap();
+        assert!(config.protect(None).unwrap_err().contains("full access"));
+    }
+
+    #[test]
     fn incomplete_or_unsafe_settings_refuse_the_start() {
         for (change, cause) in [
             ("chronik.oidc.issuer=", "no effect without"),
@@ -256,7 +262,6 @@ mod tests {
                 "needs chronik.oidc.client.secret",
             ),
             ("chronik.oidc.client.secret.file=f", "only one"),
-            ("authorizer.class.name=", "full access"),
             ("listeners=PLAINTEXT://:1", "asks for no login"),
         ] {
             let error = resolve(&format!("{COMPLETE} {change}")).unwrap_err();

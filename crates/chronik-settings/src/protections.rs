@@ -6,22 +6,25 @@
 
 use chronik_controller::protections::{Protection, Protections};
 use chronik_tls::ClientAuth;
+use chronik_variants::BrokenVariant;
 
-use crate::access::KEY_STORES;
+use crate::access::{KEY_STORES, TRUST_STORES};
 use crate::authorization::{self, CLASS_NAME, STANDARD_AUTHORIZER};
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::PLAINTEXT_LOGINS;
 use crate::reader::Reader;
 use crate::setting::Source;
-use crate::tls::{HTTP_TLS, INTERNAL_TLS, InternalTls};
+use crate::tls::{HTTP_TLS, INTERNAL_LISTENER, INTERNAL_TLS, InternalTls};
 
 impl NodeConfig {
     /// Applies the protections of this node's cluster. With `None`, the node is about to form a cluster, whose
     /// protections follow from the settings.
     pub fn protect(&mut self, cluster: Option<Protections>) -> Result<(), String> {
+        let cluster = cluster.filter(|_| !BrokenVariant::OwnSecurityDecides.is_active());
         let required = cluster.unwrap_or_else(|| self.implied_protections());
         let has_secure_defaults = required.has(Protection::SecureDefaults);
-        let has_admin = self.sasl.admin_user.is_some();
+        // Without a login, no client could be the admin, and ACLs would lock everyone out.
+        let has_admin = self.sasl.admin_user.is_some() && self.sasl.is_http_login_required;
         if (required.has(Protection::Acls) || (has_secure_defaults && has_admin))
             && self.infer(CLASS_NAME.name, STANDARD_AUTHORIZER)
         {
@@ -34,6 +37,7 @@ impl NodeConfig {
             && self.infer(INTERNAL_TLS, "require")
         {
             self.internal_tls = InternalTls::Require;
+            self.check_trust_of_nodes()?;
         }
         if required.has(Protection::HttpTls) && self.infer(HTTP_TLS, "true") {
             self.http_tls = true;
@@ -81,11 +85,7 @@ impl NodeConfig {
         }
         let is_wrong_guess = self.protections.has(Protection::SecureDefaults)
             && !cluster.has(Protection::SecureDefaults);
-        let is_inferred = |name: &str, is_on: bool| is_on && self.given(name).is_none();
-        if is_wrong_guess
-            && (is_inferred(CLASS_NAME.name, self.authorizer.is_some())
-                || is_inferred(HTTP_TLS, self.http_tls))
-        {
+        if is_wrong_guess && !self.inferred_settings().is_empty() {
             return Err(
                 "this node has started with the security defaults of a new cluster, but has joined an older one; \
                  start it again"
@@ -95,12 +95,41 @@ impl NodeConfig {
         Ok(())
     }
 
+    /// The settings that [`Self::protect`] has turned on.
+    pub fn inferred_settings(&self) -> Vec<&'static str> {
+        let settings = [
+            (CLASS_NAME.name, self.authorizer.is_some()),
+            (INTERNAL_TLS, self.internal_tls != InternalTls::Off),
+            (HTTP_TLS, self.http_tls),
+        ];
+        let inferred = settings
+            .into_iter()
+            .filter(|(name, is_on)| *is_on && self.given(name).is_none());
+        inferred.map(|(name, _)| name).collect()
+    }
+
     /// Whether the settings differ between a new cluster and an existing one, so that a new node should find out which
     /// it starts in.
     pub fn has_security_settings(&self) -> bool {
         self.restricts_clients()
             || self.sasl.admin_user.is_some()
             || self.tls_listeners().next().is_some()
+    }
+
+    /// Without this check, nodes whose clients alone know the CA would never form a cluster.
+    fn check_trust_of_nodes(&self) -> Result<(), String> {
+        let has = |stores: [&str; 2]| {
+            stores
+                .iter()
+                .any(|name| !self.tls_text(INTERNAL_LISTENER, name).is_empty())
+        };
+        if has(KEY_STORES) && !has(TRUST_STORES) {
+            return Err(format!(
+                "TLS for clients implies TLS between the nodes, which needs their CA in ssl.truststore.location. For \
+                 a public CA, set {INTERNAL_TLS}=require instead; for plaintext in a new cluster, set it to off"
+            ));
+        }
+        Ok(())
     }
 
     fn implied_protections(&self) -> Protections {
@@ -127,7 +156,11 @@ impl NodeConfig {
     }
 
     fn lacking(&self, required: &Protections) -> Option<Protection> {
-        let mut required = required.0.iter().copied();
+        let mut required = required
+            .0
+            .iter()
+            .copied()
+            .filter(|_| !BrokenVariant::OwnSecurityDecides.is_active());
         required.find(|protection| self.provides(*protection) == Some(false))
     }
 
@@ -249,6 +282,16 @@ mod tests {
         }
         let with_local_tools = "listeners=SASL_SSL://:1,PLAINTEXT://localhost:2";
         assert!(protected(with_local_tools, Some("1;logins,client-tls")).is_ok());
+    }
+
+    #[test]
+    fn nothing_is_inferred_that_could_not_work() {
+        let without_login = protected("chronik.admin.password=secret", None).unwrap();
+        assert!(without_login.authorizer.is_none());
+        let without_ca = protected(&format!("{SECURED} ssl.keystore.location=node.pem"), None);
+        assert!(without_ca.unwrap_err().contains("ssl.truststore.location"));
+        let unused = protected("ssl.keystore.location=node.pem", None);
+        assert!(unused.unwrap_err().contains("without encryption"));
     }
 
     #[test]

@@ -392,6 +392,11 @@ impl Host {
         self.state().settings.push((name, value));
     }
 
+    /// Removes a setting of [`Self::set`], from the next start on.
+    pub(crate) fn unset(&self, name: &str) {
+        self.state().settings.retain(|(other, _)| *other != name);
+    }
+
     /// Sets the initial epoch of transactional producers, from the next start on.
     pub(crate) fn set_first_epoch(&self, epoch: Option<ProducerEpoch>) {
         self.state().first_epoch = epoch;
@@ -442,6 +447,13 @@ impl Host {
             .map(|_| Arc::new(StandIn) as Arc<dyn SchemaRegistry>);
         let store = self.state().store.clone();
         let store = store.map(|store| store.attach(self.0.at, &env.clock, &mut config));
+        // Only the nodes of a scenario about security have super users.
+        if config.given("super.users").is_some() {
+            let stored = chronik_server::stored_protections(&config, &*env.disk);
+            config
+                .protect(stored)
+                .expect("no setting turns a protection off");
+        }
         match Box::pin(Node::start_with_services(env, config, stand_in, store)).await {
             Ok(node) => {
                 self.state().inspector = Some(node.inspector());

@@ -1,6 +1,7 @@
 //! One slip or fault under default settings, beside a producer with `acks=1`. Every acknowledged record must stay at
 //! its offset (I1, I25). The seed selects the slip, and draws the nodes, the times and the restarts around it.
 
+mod authorizer;
 mod overtaking;
 mod restore;
 
@@ -74,6 +75,14 @@ pub fn run(seed: u64, level: Level) -> Report {
             3,
             level,
             overtaking::run_steps,
+        );
+    }
+    if seed % 20 == 13 {
+        return steered::run(
+            steered::with_defaults(seed),
+            3,
+            level,
+            authorizer::run_steps,
         );
     }
     let slip = SLIPS[usize::try_from(seed % 5).unwrap_or(0)];

@@ -49,6 +49,8 @@ pub enum BrokenVariant {
     ClockJumpTrusted,
     /// A leader applies its own retention settings, whatever the other nodes have.
     OwnRetentionDecides,
+    /// A node applies its own security settings, whatever the cluster requires.
+    OwnSecurityDecides,
     /// A record's age counts from its timestamp, even if it arrived later.
     ArrivalIgnored,
     /// An EndTxn of the first protocol is served although its client has repeated it on a newer connection.

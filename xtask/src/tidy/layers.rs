@@ -217,6 +217,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-import",
         &[
+            "chronik-access",
             "chronik-records",
             "chronik-registry",
             "chronik-remote",

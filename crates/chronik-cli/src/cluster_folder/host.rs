@@ -39,10 +39,14 @@ impl Host {
         if host.name.starts_with('*') || host.endpoint(KAFKA_PORT).is_wildcard() {
             return Err(format!("clients cannot connect to {}", host.name));
         }
-        if host.name.contains('_') {
+        if let Some(name) = host
+            .aliases
+            .iter()
+            .chain([&host.name])
+            .find(|name| name.contains('_'))
+        {
             return Err(format!(
-                "Java's TLS refuses a host name with an underscore, such as {}; use a hyphen, or the IP address",
-                host.name
+                "Java's TLS refuses a host name with an underscore, such as {name}; use a hyphen, or the IP address"
             ));
         }
         Ok(host)

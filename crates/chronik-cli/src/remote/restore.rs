@@ -180,19 +180,21 @@ async fn restore(
         }
         args.get_flag(part) || (is_implied && is_first)
     };
-    let security = if restores("security", "users, ACLs and quotas") {
+    let brings_acls = restores("security", "users, ACLs and quotas");
+    let security = if brings_acls {
         restore.plan_security().await.map_err(explain)?
     } else {
         SecurityPlan::default()
     };
-    if !args.get_flag("no-security") {
+    // `--all --no-security` asks for a cluster without the backup's users and ACLs.
+    if !(args.get_flag("all") && args.get_flag("no-security")) {
         let protections = restore.protections();
         let backed_up = Restrictions {
             needs_login: protections.has(Protection::Logins),
             has_authorizer: protections.has(Protection::Acls),
             allows_everyone: None,
         };
-        open_target::check_from(args, backed_up, restore.client(), true).await?;
+        open_target::check_from(args, backed_up, restore.client(), brings_acls).await?;
     }
     let settings = if restores("settings", "the settings of the cluster and the groups") {
         restore.plan_settings(&plan).await.map_err(explain)?

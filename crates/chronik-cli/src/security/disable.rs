@@ -62,7 +62,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 fn next_step(protection: Protection) -> &'static str {
     match protection {
         Protection::Acls => r#"set authorizer.class.name = """#,
-        Protection::Logins => "add a listener without a login",
+        Protection::Logins => {
+            "add a listener without a login; disable client-tls too if it has no TLS"
+        }
         Protection::ClientCertificates => "remove ssl.client.auth",
         Protection::GroupsClaim => "remove chronik.sasl.oauthbearer.groups.claim",
         Protection::ClientTls => "add a listener without TLS",

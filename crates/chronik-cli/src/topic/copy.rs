@@ -15,7 +15,7 @@ mod report;
 mod sender;
 mod transfer;
 
-use chronik_access::Restrictions;
+use chronik_access::redrive_default;
 use chronik_client::{Client, ClientOptions};
 use chronik_copy::{Copier, CopyError, CopyOptions, Route, Schemas};
 use clap::ArgMatches;
@@ -53,7 +53,10 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         open_target::check(args, &reader, &writer, false).await?;
     }
     if let Route::Redrive { topics, .. } = &mut options.route {
-        *topics = redrive_topics(args, &writer).await?;
+        *topics = match args.get_many::<String>("redrive-to") {
+            Some(named) => Some(named.cloned().collect()),
+            None => redrive_default(&writer).await.map_err(cluster::explain)?,
+        };
     }
     let ids = partitions::select(&reader, topic, &partitions::chosen(args)).await?;
     if is_same_cluster
@@ -94,20 +97,6 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     selection.decode_for_matching(args, source);
     let transfer = Transfer::new(args, reader, ranges, selection, copier.map_err(explain)?);
     Box::pin(transfer.run(args, writer)).await
-}
-
-/// Returns the topics that a redrive may write to, or `None` for any. Each producer of dead letters can name any topic,
-/// so in a cluster with ACLs it could otherwise write there with the operator's rights.
-async fn redrive_topics(
-    args: &ArgMatches,
-    target: &Client,
-) -> Result<Option<Vec<String>>, Failure> {
-    if let Some(named) = args.get_many::<String>("redrive-to") {
-        return Ok(Some(named.cloned().collect()));
-    }
-    let restrictions = Box::pin(Restrictions::of(target)).await;
-    let has_acls = restrictions.map_err(cluster::explain)?.has_authorizer;
-    Ok(has_acls.then(Vec::new))
 }
 
 /// Replaces advice that names the source's options, because following it would send the target's secrets there.

@@ -413,6 +413,7 @@ const copyRequest = object(
   {
     target: about("Required unless `redrive` is set.", string),
     redrive: about("Send each dead letter back to the topic that its headers name.", boolean),
+    redrive_to: about("The topics that a redrive may write to; required in a cluster with ACLs.", array(string)),
     dry_run: about("Count the records, and send none.", boolean),
     keep_partitions: about("By default the key chooses the partition.", boolean),
     keep_timestamps: about("By default the records get the current time.", boolean),

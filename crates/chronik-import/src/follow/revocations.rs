@@ -1,14 +1,16 @@
 //! Removes a right to read at the target once the source has revoked it, also if no copy was running then.
 //!
-//! The target's own ACLs stay, and so do the rights of producers: an operator may fence the source by removing those
-//! there. A right to a promoted topic stays too, because its clients have moved to the target.
+//! An ACL that the source never had stays, and so do the rights of producers: an operator may fence the source by
+//! removing those there. The right to a promoted topic stays too, because its clients have moved to the target.
 
 use std::collections::BTreeSet;
 
+use chronik_access::{authorizer_config, opening_risk};
 use chronik_controller::acl::{Acl, AclOperation, PatternType, Permission, ResourceType, WILDCARD};
 use chronik_types::words::some_of;
 use chronik_types::{AclBinding, CollectBTree, ErrorCode};
 
+use super::{ACLS_PER_REQUEST, Warnings};
 use crate::error::Error;
 use crate::migration::Migration;
 
@@ -64,6 +66,7 @@ pub(super) async fn follow(
     migration: &Migration<'_>,
     (known, current): (&BTreeSet<AclBinding>, &BTreeSet<AclBinding>),
     existing: &mut BTreeSet<AclBinding>,
+    warnings: &mut Warnings<'_>,
 ) -> Result<(), Error> {
     let target = &migration.target.client;
     let source = migration
@@ -76,50 +79,111 @@ pub(super) async fn follow(
     let stored = target.record_copied_acls(&source, None).await;
     let stored: BTreeSet<_> = stored.map_err(Error::Target)?.into_iter().collect_btree();
     let was_copied = |acl: &AclBinding| known.contains(acl) || stored.contains(&checksum(acl));
-    let mut revoked: Vec<_> = readers(existing)
+    let revoked: Vec<_> = readers(existing)
         .filter(|(binding, _)| was_copied(binding) && !current.contains(binding))
-        .map(|(binding, acl)| (binding.clone(), acl))
+        .map(|(_, acl)| acl)
         .collect();
-    if !revoked.is_empty() {
-        let names = Vec::from_iter(
-            target
-                .all_topics()
-                .await
-                .map_err(Error::Target)?
-                .into_keys(),
-        );
-        let copies = migration.target.existing(&names).await?;
-        let promoted = copies.values().flatten().filter(|copy| copy.is_promoted());
-        let promoted: Vec<_> = promoted
-            .filter(|copy| copy.source_cluster() == Some(&source))
-            .collect();
-        revoked.retain(|(_, acl)| !promoted.iter().any(|copy| covers(acl, &copy.name)));
-    }
-    let mut removed = Vec::new();
-    for (binding, acl) in revoked {
-        match target.delete_acls(std::slice::from_ref(&binding)).await {
-            // The target keeps the right that this command itself needs.
-            Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => continue,
-            deleted => deleted.map_err(Error::Target)?,
-        };
-        existing.remove(&binding);
-        removed.push(format!("{} on {}", acl.principal, acl.name));
-    }
-    if !removed.is_empty() {
-        let text = format!(
-            "removed the rights that the source has revoked: {}",
-            some_of(removed)
-        );
-        migration.observer.notice(&text);
-    }
-    let checksums: BTreeSet<_> = readers(current)
+    let mut checksums: BTreeSet<_> = readers(current)
         .map(|(acl, _)| checksum(acl))
         .collect_btree();
+    if !revoked.is_empty() {
+        let kept = remove(migration, &source, &revoked, existing).await?;
+        checksums.extend(kept.iter().map(|acl| checksum(&acl.binding())));
+        if !kept.is_empty() {
+            warnings.add(format!(
+                "the target keeps rights that the source has revoked, because this command needs them or their \
+                 removal would open a topic to every client: {}",
+                describe(&kept)
+            ));
+        }
+    }
     if checksums != stored {
         let recorded = target.record_copied_acls(&source, Some(Vec::from_iter(checksums)));
         recorded.await.map_err(Error::Target)?;
     }
     Ok(())
+}
+
+/// Deletes ACLs from the target and from `existing`. Returns those that should go but cannot.
+async fn remove<'a>(
+    migration: &Migration<'_>,
+    source: &str,
+    revoked: &'a [Acl],
+    existing: &mut BTreeSet<AclBinding>,
+) -> Result<Vec<&'a Acl>, Error> {
+    let target = &migration.target.client;
+    let names = Vec::from_iter(
+        target
+            .all_topics()
+            .await
+            .map_err(Error::Target)?
+            .into_keys(),
+    );
+    let copies = migration.target.existing(&names).await?;
+    let copies = copies
+        .values()
+        .flatten()
+        .filter(|copy| copy.source_cluster() == Some(source));
+    let (promoted, following): (Vec<_>, Vec<_>) = copies.partition(|copy| copy.is_promoted());
+    let allows_everyone = authorizer_config(target)
+        .await
+        .0
+        .allow_everyone_if_no_acl_found;
+    let mut removed = Vec::new();
+    let mut kept = Vec::new();
+    for acl in revoked {
+        let moved = Vec::from_iter(promoted.iter().filter(|copy| covers(acl, &copy.name)));
+        if !moved.is_empty() && !following.iter().any(|copy| covers(acl, &copy.name)) {
+            continue;
+        }
+        let binding = acl.binding();
+        if allows_everyone && opens_a_resource(acl, existing) {
+            kept.push(acl);
+            continue;
+        }
+        // An ACL for several topics is replaced by one for each promoted topic.
+        let narrower = moved
+            .iter()
+            .filter(|_| acl.resource_type == ResourceType::Topic)
+            .map(|copy| AclBinding {
+                pattern_type: PatternType::Literal.code(),
+                name: copy.name.clone(),
+                ..binding.clone()
+            });
+        for acls in Vec::from_iter(narrower).chunks(ACLS_PER_REQUEST) {
+            target.create_acls(acls).await.map_err(Error::Target)?;
+        }
+        match target.delete_acls(std::slice::from_ref(&binding)).await {
+            // The target refuses to lock this command out.
+            Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => kept.push(acl),
+            deleted => {
+                deleted.map_err(Error::Target)?;
+                existing.remove(&binding);
+                removed.push(acl);
+            }
+        }
+    }
+    if !removed.is_empty() {
+        let text = format!(
+            "removed the rights that the source has revoked: {}",
+            describe(&removed)
+        );
+        migration.observer.notice(&text);
+    }
+    Ok(kept)
+}
+
+fn opens_a_resource(acl: &Acl, existing: &BTreeSet<AclBinding>) -> bool {
+    let all = Vec::from_iter(existing.iter().cloned().filter_map(Acl::from_binding));
+    let others = Vec::from_iter(all.iter().filter(|other| *other != acl));
+    opening_risk(std::iter::once(acl), &others).is_some()
+}
+
+fn describe(acls: &[&Acl]) -> String {
+    some_of(
+        acls.iter()
+            .map(|acl| format!("{} on {}", acl.principal, acl.name)),
+    )
 }
 
 #[cfg(test)]
@@ -137,6 +201,6 @@ mod tests {
             operation: 3,
             permission: 3,
         };
-        assert_eq!(checksum(&acl), 0);
+        assert_eq!(checksum(&acl), -1_640_058_587_485_946_938);
     }
 }

@@ -9,11 +9,9 @@ use chronik_controller::acl::{Permission, is_invalid_host};
 use chronik_types::words::{counted, some_of};
 use chronik_types::{AclBinding, CollectBTree, ErrorCode};
 
-use super::Warnings;
+use super::{ACLS_PER_REQUEST, Warnings};
 use crate::error::Error;
 use crate::migration::Migration;
-
-const ACLS_PER_REQUEST: usize = 500;
 
 /// The ACLs and quotas that the source had when they were last copied. A field is `None` if that kind is not copied.
 pub(super) struct Security {
@@ -87,6 +85,7 @@ async fn copy_acls(
         migration,
         (known, &acls),
         &mut existing,
+        warnings,
     ))
     .await?;
     let revoked = known.difference(&acls).filter(|acl| existing.contains(acl));

@@ -33,9 +33,12 @@ pub struct SecurityPlan {
 
 impl Restore<'_> {
     /// The protections of the backed-up cluster. In a backup of an older release, its ACLs and users imply them.
-    /// An unreadable image has none here, because a restore of damaged data must stay possible.
+    /// There are none for a restore into the same cluster, or from an unreadable image, which must stay possible.
     pub fn protections(&self) -> Protections {
         let image = MetadataImage::decode(&self.backup.catalog.image).unwrap_or_default();
+        if image.cluster_id().map(|id| id.to_string()) == self.target.client.cluster().id {
+            return Protections::default();
+        }
         let mut protections = image.protections();
         let has_logins = |broker: &BrokerRegistration| {
             let mut clients = broker

@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use chronik_controller::protections::Protection;
 use chronik_io::net::TcpListener;
-use chronik_settings::{Endpoint, NodeConfig};
+use chronik_settings::{Endpoint, InternalTls, NodeConfig};
 
 use super::StartError;
 use crate::net::bind::bind;
@@ -37,6 +38,14 @@ pub(super) async fn bind_internal(
     let Some(endpoint) = config.internal.as_ref().filter(|_| is_wanted) else {
         return Ok(None);
     };
+    // The settings alone showed a single node, so TLS between nodes was not inferred.
+    if config.protections.has(Protection::InternalTls)
+        && config.internal_tls != InternalTls::Require
+    {
+        let why =
+            "the cluster requires internal-tls of every node; set chronik.internal.tls=require";
+        return Err(StartError::Tls(why.to_owned()));
+    }
     if config.cluster_secret.is_empty() && !endpoint.is_loopback() {
         return Err(StartError::NoSecret(endpoint.clone()));
     }
@@ -115,6 +124,14 @@ pub(super) fn log_addresses(
                 "a listener that other machines can reach accepts clients without authentication; see docs/security.md"
             );
         }
+    }
+    let inferred = config.inferred_settings().join(",");
+    if !inferred.is_empty() {
+        tracing::info!(
+            event = "security_inferred",
+            settings = inferred,
+            "these settings are not set, and are turned on for the cluster's admin or its TLS; see docs/security.md"
+        );
     }
     if let Some(address) = registry {
         tracing::info!(event = "listening", registry = %address, "listening for schema registry clients");

@@ -24,6 +24,7 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_is_served() {
     let keystore = dir.path().join("pki/node-localhost.pem");
     let keystore = format!("ssl.keystore.location={}", keystore.display());
     let mut flags = vec!["--dev", "--listen", "SSL://127.0.0.1:0", "--set", &keystore];
+    flags.extend(["--set", "chronik.http.tls=false"]);
     flags.extend(["--set", "offsets.topic.num.partitions=1"]);
     flags.extend(["--set", "chronik.findings.interval.ms=500"]);
     let store = format!("chronik.remote.url=file://{}/store", dir.path().display());

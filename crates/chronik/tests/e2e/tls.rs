@@ -58,6 +58,8 @@ fn start(dir: &Path, pki: &Path, listeners: &str, more: &[&str]) -> Node {
     let settings = stores
         .iter()
         .map(String::as_str)
+        // The tests read metrics over HTTP. A later setting overrides this one.
+        .chain(["chronik.http.tls=false"])
         .chain(more.iter().copied());
     let mut node =
         Node::spawn_with_settings(listeners, &dir.join("data"), &Vec::from_iter(settings));

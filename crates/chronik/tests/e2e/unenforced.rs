@@ -153,7 +153,10 @@ fn passwords_over_plain_http_and_secrets_that_every_user_can_read_get_a_warning(
     for path in &files {
         std::fs::write(path, path.to_str().unwrap()).unwrap();
     }
-    for (mode, flags, readable, in_clear) in [(0o644, "--http=:2", 5, 1), (0o640, "", 0, 0)] {
+    let plaintext =
+        "--http=:2 --set=chronik.http.tls=false --set=chronik.http.allow.plaintext.logins=true";
+    for (mode, flags, readable, in_clear) in [(0o644, plaintext, 5, 1), (0o640, "--http=:2", 0, 0)]
+    {
         for path in files.iter().chain([&pki.join(crate::tls::NODE)]) {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
         }

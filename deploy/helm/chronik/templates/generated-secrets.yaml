@@ -8,6 +8,11 @@
 {{- end }}
 {{- end }}
 {{- with $generated.users }}
+{{- range include "chronik.installed" $ | fromJson | dig "spec" "template" "spec" "volumes" list }}
+{{- if and (eq .name "users") (ne .secret.secretName $generated.users) }}
+{{- fail (printf "the admin's password is in the Secret %s, and a generated one would not replace it: keep auth.existingSecret" .secret.secretName) }}
+{{- end }}
+{{- end }}
 {{- $passwords := lookup "v1" "Secret" $namespace . | default dict | dig "data" dict }}
 {{- $users := list "admin" (include "chronik.metricsUser" $) }}
 {{- range $.Values.auth.users }}{{ $users = append $users (include "chronik.text" .name) }}{{ end }}

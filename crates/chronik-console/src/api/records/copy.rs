@@ -37,6 +37,8 @@ struct Request {
     /// Whether each record goes back to the topic that its headers name, instead of to `target`.
     #[serde(default)]
     redrive: bool,
+    /// The topics that a redrive may write to, as its dry run has listed them.
+    redrive_to: Option<Vec<String>>,
     /// Whether the records are only counted.
     #[serde(default)]
     dry_run: bool,
@@ -189,8 +191,12 @@ async fn open(call: &Call, request: &Request) -> Result<Copier, ApiError> {
             Route::Topic(target.clone())
         }
         (None, true) => Route::Redrive {
-            // The dialog previews the topics that the letters name.
-            topics: None,
+            topics: match &request.redrive_to {
+                None if !request.dry_run => {
+                    chronik_access::redrive_default(&call.cluster.client).await?
+                }
+                named => named.clone(),
+            },
             returns_max: REDRIVES_MAX_DEFAULT,
         },
         _ => {

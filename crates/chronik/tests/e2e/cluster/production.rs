@@ -73,7 +73,7 @@ chronik cluster status --command-config shop.properties 2>&1 | fails grep allow.
 fn generated_names_and_variables_work_as_given_and_no_secret_is_exposed() {
     let script = r#"
 umask 022
-fails chronik cluster init --dir other kafka_1
+fails chronik cluster init --dir other kafka-1,kafka_1
 echo 'AZURE_STORAGE_CONNECTION_STRING=AccountName=a;AccountKey=b$c==' >bucket.env
 chronik cluster init --dir prod localhost. --environment bucket.env
 chronik cluster init --dir prod localhost --environment bucket.env
@@ -189,7 +189,7 @@ test ! -e data
 chronik start $node 2>node.log & chronik cluster status --wait-healthy 60s
 CHRONIK_NEW_PASSWORD='${APP_PASSWORD}' fails chronik user create app
 kill $! && wait
-chronik start --config node.toml $node 2>node.log & chronik cluster status --wait-healthy 60s
+chronik start --config node.toml $node --set super.users=User:ANONYMOUS 2>node.log & chronik cluster status --wait-healthy 60s
 chronik user list
 "#;
     let refusal = "chronik.admin.password is an unexpanded placeholder";

@@ -33,8 +33,9 @@ while read -r line; do
     grep -vxF "$line" whole.toml >$file
     name=${line%% =*}
     case $name in
-        # The other nodes refuse such a node, so it never becomes ready.
-        chronik.cluster.secret.file) rm $host.log; ./restart $host; until grep -q 'secrets differ\|^chronik: ' $host.log; do sleep 0.1; done;;
+        # Such a node cannot connect to the others, so it never becomes ready.
+        chronik.cluster.secret.file | ssl.truststore.location)
+            rm $host.log; ./restart $host; until grep -q peer_refused $host.log; do sleep 0.1; done;;
         # The default address may belong to another test.
         chronik.http.listener) echo "chronik.http.listener = \"\"" >>$file; again $host;;
         *) again $host || { echo "without $name: does not start"; continue; };;
@@ -48,7 +49,7 @@ while read -r line; do
         fails curl -fs -m 5 --cacert prod/ca.pem https://$url
     done
     fails grep 'plaintext' $net.1.log $net.3.log
-    if [ $name != chronik.cluster.secret.file ]; then
+    if grep -q 'event="ready"' $host.log; then
         chronik security check --json </dev/null >report.json || true
         grep -q '"kind":"internal"' report.json
         fails grep -o '"tls":false' report.json
@@ -152,7 +153,8 @@ chronik topic list --command-config shop.properties -b $host:9092
 #[test]
 fn an_open_node_serves_nobody_in_a_closed_cluster_and_a_new_admin_ends_a_lock_out() {
     let script = r#"
-for id in 1 2 3; do sed -i 's/SASL_SSL:/SASL_PLAINTEXT:/; /^listener.name/d' prod/$net.$id/chronik.toml; ./restart $net.$id; done
+sed -i 's/SASL_SSL:/SASL_PLAINTEXT:/; /^listener.name/d' prod/*/chronik.toml
+for id in 1 2 3; do ./restart $net.$id; done
 chronik profile set plain --use --bootstrap $net.1:9092 --sasl-username admin --sasl-password-file password
 chronik cluster status --wait-healthy 60s --nodes 3
 host=$net.3 && file=prod/$net.3/chronik.toml && cp $file whole.toml
@@ -199,19 +201,22 @@ fails chronik migrate copy $source --all --once --profile open
 chronik topic create copies --profile open
 fails chronik topic copy orders copies --target-profile open
 chronik remote status --wait 1m
-fails chronik remote restore orders --from file://$PWD/backup --profile open
+fails chronik remote restore orders --no-security --from file://$PWD/backup --profile open
 fails chronik consume orders --last 1 --profile open
-chronik migrate copy $source --topic orders --once --profile open --allow-open-target
+chronik migrate copy $source orders --once --profile open --allow-open-target
 
 chronik acl add --principal User:ada --operation read --topic orders
 chronik acl add --principal User:bob --operation read --topic payments
+chronik acl add --principal User:eve --operation read --topic '*'
 chronik acl add --principal User:shop --operation write --topic orders
 chronik acl add --principal User:analyst --operation read --topic orders --profile west
 chronik migrate copy $source --all --acls --once --profile west
-chronik migrate promote $source --topic payments --yes --profile west
-for user in ada bob shop; do chronik acl remove --principal User:$user --yes; done
-chronik migrate copy $source --topic orders --acls --once --profile west
+chronik migrate promote $source payments --yes --profile west
+for user in ada bob eve shop; do chronik acl remove --principal User:$user --yes; done
+chronik migrate copy $source orders --acls --once --profile west
 echo "left: $(chronik acl list --profile west | grep -o 'User:[a-z]*' | sort -u | xargs)"
+fails chronik acl check --principal User:eve --operation read --topic orders --profile west
+chronik acl check --principal User:eve --operation read --topic payments --profile west
 
 chronik topic create letters
 echo job | chronik produce letters --header __dlq.errors.topic=payments
@@ -228,8 +233,8 @@ chronik consume payments --last 1
             refusal,
             refusal,
             "caught up",
-            "removed the rights that the source has revoked: User:ada on orders\n",
-            "left: User:analyst User:bob User:migrate User:shop\n",
+            "removed the rights that the source has revoked: User:eve on *, User:ada on orders\n",
+            "left: User:analyst User:bob User:eve User:migrate User:shop\n",
             "add --redrive-to payments",
             "add --redrive-to payments",
             "\njob\n",

@@ -48,6 +48,10 @@ async fn a_running_cluster_switches_to_tls_and_then_refuses_plaintext_and_foreig
         }
     }
 
+    // Otherwise node 3 would refuse to start without TLS, and never contact the others.
+    cluster
+        .node(1)
+        .run("security disable internal-tls --yes", "");
     let foreign = init(cluster.dir.path(), "foreign", &[]);
     for (mode, keystore, on_the_others) in [
         ("off", &pki, "plaintext to a node that requires TLS"),

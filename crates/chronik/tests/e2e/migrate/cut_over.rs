@@ -190,7 +190,7 @@ async fn a_copy_outlasts_a_missing_right_and_deletes_the_groups_that_the_source_
     for group in ["deleted", "moved"] {
         commit(&theirs, group, 1).await;
     }
-    let copy = pair.start(dir.path(), "copy --all --interval 50ms");
+    let copy = pair.start(dir.path(), "copy --all --interval 50ms --allow-open-target");
     until("the groups", || {
         ["deleted", "moved"]
             .iter()

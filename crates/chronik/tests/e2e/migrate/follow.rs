@@ -138,7 +138,7 @@ async fn offsets_follow_until_the_promotion() {
 }
 
 #[test]
-fn acls_and_quotas_follow_and_a_revocation_at_the_source_deletes_nothing() {
+fn acls_and_quotas_follow_and_a_revoked_right_to_write_stays() {
     let pair = Pair::with(AUTHORIZER, AUTHORIZER);
     let dir = data_dir();
     let source = &pair.source;
@@ -179,11 +179,11 @@ fn a_restarted_service_skips_a_conflict_catches_up_on_retention_and_rests_after_
     let source = &pair.source;
     let target = &pair.target;
     pair.fill("orders", "a\n");
-    pair.succeeds("copy --all --once");
+    pair.succeeds("copy --all --once --acls");
     pair.fill("own", "a\n");
     target.run("topic create own", "");
     source.run("topic alter orders --config retention.ms=987654321", "");
-    pair.fails("copy --all", "not a copy from this source: own");
+    pair.fails("copy --all --acls", "not a copy from this source: own");
     let service = "copy --all --service --acls --interval 50ms";
     let copy = pair.start(dir.path(), service);
     until("the retention", || {
@@ -209,7 +209,10 @@ fn a_restarted_service_skips_a_conflict_catches_up_on_retention_and_rests_after_
 fn acls_are_not_copied_to_a_target_that_would_not_enforce_them() {
     let pair = Pair::with(AUTHORIZER, "");
     pair.fill("orders", "a\n");
-    pair.fails("copy --all --once --acls", "the target has no authorizer");
+    pair.fails(
+        "copy --all --once --acls --allow-open-target",
+        "the target has no authorizer",
+    );
     assert!(!says(&pair.target, "topic list", "orders"));
 }
 

@@ -90,7 +90,7 @@ fn a_plan_names_what_stops_a_move_and_changes_nothing() {
         "plan orders --replication-factor 2",
         "the move has 1 blocker",
     );
-    pair.succeeds("copy orders --once");
+    pair.succeeds("copy orders --once --allow-open-target");
     let plan = pair.run("plan orders --json").json(0);
     assert_eq!(
         json!([plan["bytes"], plan["topics"][0]["copied_bytes"]]),

@@ -42,6 +42,7 @@ async fn issue_31_http_accepts_neither_the_password_nor_the_certificate_alone() 
     let settings = [
         ("listener.security.protocol.map", "PLAINTEXT:SASL_SSL"),
         ("listener.name.plaintext.ssl.client.auth", "required"),
+        ("chronik.http.tls", "false"),
     ];
     let mut launcher = launcher(dir.path(), &settings);
     launcher.setting("ssl.keystore.location", pki.join(NODE));

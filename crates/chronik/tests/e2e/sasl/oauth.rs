@@ -51,6 +51,7 @@ pub(super) fn with_jwks(dir: &Path, url: &str) -> Launcher {
         ("sasl.oauthbearer.expected.issuer", "idp"),
         ("sasl.oauthbearer.expected.audience", "kafka"),
         ("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "100"),
+        ("authorizer.class.name", ""),
     ];
     launcher(dir, &settings)
 }

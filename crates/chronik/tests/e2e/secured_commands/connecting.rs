@@ -158,7 +158,9 @@ fn wrong_settings_fail_at_once_and_say_what_to_change() {
 
 #[test]
 fn bench_and_verify_run_with_a_login_that_expires_meanwhile() {
-    let node = Secured::start("connections.max.reauth.ms=2000\nchronik.http.metrics.open=true");
+    let node = Secured::start(
+        "connections.max.reauth.ms=2000\nchronik.http.metrics.open=true\nchronik.http.tls=false",
+    );
     node.ok("acl add --principal alice --operation all --topic chronik- --group chronik- --prefixed --bootstrap @OPEN");
     std::thread::scope(|scope| {
         let verify = format!(

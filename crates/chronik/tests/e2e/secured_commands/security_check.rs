@@ -27,16 +27,20 @@ fn the_check_lists_every_entry_point_and_fails_on_weak_settings_and_expiring_cer
         1 kafka PLAINTEXT @OPEN no nothing
         1 kafka SASL_SSL @SASL yes a login (SCRAM-SHA-256, SCRAM-SHA-512, PLAIN)
         1 kafka SSL @MTLS yes a client certificate
-        1 http probes 127.0.0.1:0 no nothing
-        1 http /metrics 127.0.0.1:0 no a password
-        1 http /groups 127.0.0.1:0 no a password
-        1 http console (auto) 127.0.0.1:0 no a password
+        1 http probes 127.0.0.1:0 yes nothing
+        1 http /metrics 127.0.0.1:0 yes a password
+        1 http /groups 127.0.0.1:0 yes a password
+        1 http console (auto) 127.0.0.1:0 yes a password
 
         NODE LISTENER STORE FIRST EXPIRY SUBJECT
         1 SASL_SSL keystore CN=localhost
         1 SASL_SSL truststore CN=Chronik
         1 SSL keystore CN=localhost
         1 SSL truststore CN=Chronik
+        1 chronik.http keystore CN=localhost
+        1 chronik.http truststore CN=Chronik
+
+        required of every node: acls, client-certificates, internal-tls, http-tls
 
         anonymous_listener (node 1): the listener PLAINTEXT accepts clients without authentication; use SASL, or require a client certificate
         anonymous_super_user (node 1): clients without authentication are super users; remove User:ANONYMOUS from super.users
@@ -53,7 +57,7 @@ fn the_check_lists_every_entry_point_and_fails_on_weak_settings_and_expiring_cer
     let expiring = findings.filter(|finding| finding["code"] == "certificate_expiring");
     assert_eq!(
         expiring.count(),
-        2,
+        3,
         "each key store, and not the CA: {report}"
     );
     assert_eq!(report["passed"], false);

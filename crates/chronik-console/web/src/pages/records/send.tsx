@@ -132,7 +132,7 @@ export function Redrive(source: Source): JSX.Element {
   const { job, totals, stepWith } = useCopy(source);
   const common = { title: "Redrive dead letters", onClose };
   const ranges = rangesOf(scan, scope);
-  const step = stepWith({ redrive: true });
+  const step = stepWith({ redrive: true, redrive_to: preview.totals.origins.map(({ topic }) => topic) });
   if (job.state !== "idle") {
     const verb = job.state === "stopped" ? "Continue" : undefined;
     return (
