@@ -49,7 +49,8 @@ class Values(Case):
         with self.assertRaisesRegex(AssertionError, "No such file"):
             self.settings(elsewhere, values=values)
         secret.write_text("secret")
-        settings = self.settings(elsewhere, "--set=oidc.nameClaim=email", values=values)
+        admin = f"--set=config.chronik.admin.password.file={secret}"
+        settings = self.settings(elsewhere, admin, "--set=oidc.nameClaim=email", values=values)
         self.assertEqual([settings[f"chronik.oidc.{name}"] for name in ["client.id", "name.claim"]], ["123", "email"])
         items = {item["kind"]: item for item in self.helm.render(values=values)}
         pod = items["StatefulSet"]["spec"]["template"]["spec"]

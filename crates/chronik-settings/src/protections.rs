@@ -49,9 +49,9 @@ impl NodeConfig {
             return Err(refusal(lacking));
         }
         let key_store = KEY_STORES.into_iter().find(|name| self.is_set(name));
-        if let Some(name) =
-            key_store.filter(|_| has_secure_defaults && self.tls_listeners().next().is_none())
-        {
+        // A key store may remain after TLS between the nodes was turned off.
+        let is_unused = self.tls_listeners().next().is_none() && self.given(INTERNAL_TLS).is_none();
+        if let Some(name) = key_store.filter(|_| has_secure_defaults && is_unused) {
             let problem = "has no effect, so clients would connect without encryption; give a listener the protocol \
                            SSL or SASL_SSL, or remove this setting";
             return Err(self.invalid(name, problem).to_string());
@@ -292,6 +292,8 @@ mod tests {
         assert!(without_ca.unwrap_err().contains("ssl.truststore.location"));
         let unused = protected("ssl.keystore.location=node.pem", None);
         assert!(unused.unwrap_err().contains("without encryption"));
+        let left_over = "ssl.keystore.location=node.pem chronik.internal.tls=off";
+        assert!(protected(left_over, None).is_ok());
     }
 
     #[test]

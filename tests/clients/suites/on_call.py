@@ -110,6 +110,9 @@ class Site:
             "chronik.alerts.heartbeat.url": self.receiver.url,
             "ssl.keystore.location": self.keystore,
             "ssl.keystore.type": "PEM",
+            # The certificate is self-signed, and some cases let it expire.
+            "chronik.internal.tls": "off",
+            "chronik.http.tls": "false",
         }
         if pace == "short":
             settings |= {"chronik.findings.interval.ms": int(self.round * 1000), "offsets.topic.num.partitions": 3}

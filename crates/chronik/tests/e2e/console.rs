@@ -374,7 +374,7 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
     // Node 3 restarts without authentication. The other nodes must refuse the requests that node 3 makes on behalf of
     // its anonymous users.
     let mut disable = std::process::Command::new(BINARY);
-    disable.args("security disable logins --yes --sasl-user admin --bootstrap".split(' '));
+    disable.args("security disable logins --yes --sasl-username admin --bootstrap".split(' '));
     disable.arg(&node.kafka);
     let disabled = disable
         .env("CHRONIK_SASL_PASSWORD", "admin-secret")

@@ -105,6 +105,8 @@ impl Broker {
             for (setting, value) in tls.settings() {
                 launcher.setting(setting, value);
             }
+            // The warm-up reads the metrics over HTTP.
+            launcher.setting("chronik.http.tls", "false");
         }
         let node = launcher.start()?;
         node.check_ready()?;

@@ -54,6 +54,7 @@ impl Secured {
                 cluster.nodes.launcher_mut(index(id)).listen(listeners);
                 cluster.set(id, "chronik.cluster.secret", PASSWORD);
                 cluster.set(id, "chronik.internal.tls", "require");
+                cluster.set(id, "chronik.http.tls", "false");
                 continue;
             }
             let controller = &cluster.nodes.addresses.internal[index(id) - 1];

@@ -24,6 +24,8 @@ chronik cluster status --wait-healthy 60s --nodes 3
 chronik topic create payments
 chronik user create shop --producer --topic orders --print java --output shop.properties
 chronik acl add --principal 'User:*' --operation describe --topic payments
+# Without the admin's line, a node does not treat the admin as a super user.
+chronik acl add --principal User:admin --operation describe --operation describe-configs --cluster
 host=$net.2 && file=prod/$net.2/chronik.toml && cp $file whole.toml
 login=admin:$(cat prod/admin.password)
 # The node runs in /, where it must not create its default data directory.
