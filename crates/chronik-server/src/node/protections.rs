@@ -51,7 +51,8 @@ pub async fn find_protections(env: &Env, config: &NodeConfig) -> Option<Protecti
             directory_id: DirectoryId::new(env.rng.uuid()),
         };
         let (_, cluster_id) = watch::channel(None);
-        let (rng, clock) = (env.rng.clone(), env.clock.clone());
+        let rng = env.rng.clone();
+        let clock = env.clock.clone();
         let peers = Peers::new(member, cluster_id, secret(config), rng, clock).with_tls(tls);
         if let Ok(Some(found)) = tokio::time::timeout(RESPONSE_MAX, request(&peers, config)).await {
             return found.or(stored);

@@ -304,14 +304,16 @@ impl DataDir {
         membership: Membership,
         protections: &Protections,
     ) -> io::Result<()> {
-        let (path, node, directory_id) = (&self.path, self.node, self.directory_id);
+        let path = &self.path;
+        let node = self.node;
+        let directory_id = self.directory_id;
         let mut text = format!("version=1\nchronik.format={DISK_FORMAT}\n");
         if let Some(cluster_id) = membership.cluster_id {
             text += &format!("cluster.id={cluster_id}\n");
         }
         text += &format!("node.id={node}\ndirectory.id={directory_id}\n");
-        // Omit the initiator if it is this directory itself. A file without an initiator is read as having this directory
-        // as its initiator. That also covers the first version of the file, which has no initiator.
+        // Omit the initiator if it is this directory itself. A file without an initiator is read as having this
+        // directory as its initiator. That also covers the first version of the file, which has no initiator.
         let is_this_directory = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
         if let Some(by) = membership.initiator.filter(|by| !is_this_directory(by)) {
             text += &format!("chronik.formed.by.node={}\n", by.node_id);
