@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
 use self::confirmation::Confirmation;
-pub use self::confirmation::{Claim, Renewal, Standing, UserInfoParts};
+pub use self::confirmation::{CLAIM_LEASE, Claim, Renewal, Standing, UserInfoParts};
 use super::sasl::CredentialSource;
 use super::tls::NodeTls;
 

@@ -3,6 +3,7 @@
 import base64
 import itertools
 import json
+import os
 import re
 import signal
 import subprocess
@@ -13,7 +14,7 @@ from pathlib import Path
 
 from forward_proxy import ForwardProxy
 from harness import RECORDS, Context, Started, eventually, test
-from mock_provider import COMMANDS, CONSOLE, MockProvider, SigningKey
+from mock_provider import COMMANDS, CONSOLE, INVALID_GRANT, MockProvider, SigningKey
 
 from suites.apply import ADMIN_PASSWORD, Team
 from suites.group_acls import http_address, request
@@ -102,6 +103,19 @@ class Office(Team):
                 return self.provider.requests["refresh_token"] >= wanted
 
             eventually("the session is refreshed", is_done, 60)
+
+    def pause_first_holder(self, session: str) -> None:
+        self.paused = self.nodes.running[int(re.search(r"\d", session)[0])]
+        self.paused.program.send_signal(signal.SIGSTOP)
+        # On a busy machine, its threads run on for a while after the signal.
+        os.waitid(os.P_PID, self.paused.program.pid, os.WSTOPPED)
+
+    def resume_after_refresh(self, session: str) -> None:
+        eventually("another holder refreshes", lambda: self.api("rights", session)[0] == 200, 60)
+        self.paused.program.send_signal(signal.SIGCONT)
+        self.paused = None
+        eventually("all nodes serve", lambda: all(self.api("topics", session)[0] == 200 for _ in range(3)), 60)
+        self.use_until_refreshed(session, 2)
 
     def wait_for_end(self, session: str) -> None:
         eventually("the session ends", lambda: all(self.api("session", session)[0] == 401 for _ in range(3)), 40)
@@ -220,17 +234,33 @@ def sessions(context: Context) -> None:
         provider.failures = 1
         office.use_until_refreshed(unlucky, 2)
         # A holder that wakes up must not redeem the token that it has.
-        office.paused = office.nodes.running[int(re.search(r"\d", stalled)[0])]
-        office.paused.program.send_signal(signal.SIGSTOP)
-        eventually("another holder refreshes", lambda: office.api("rights", stalled)[0] == 200, 60)
-        office.paused.program.send_signal(signal.SIGCONT)
-        office.paused = None
-        eventually("all nodes serve", lambda: all(office.api("topics", stalled)[0] == 200 for _ in range(3)), 60)
-        office.use_until_refreshed(stalled, 2)
+        office.pause_first_holder(stalled)
+        office.resume_after_refresh(stalled)
 
         office.nodes.kill(int(re.search(r"\d", idle)[0]))
         eventually("another holder refreshes", lambda: office.api("topics", idle)[0] == 200, 60)
         office.use_until_refreshed(idle, 2)
+
+
+@test("single_sign_on.paused_during_a_refresh", RECORDS, seconds_max=180, **OWN_NODES)
+def paused_during_a_refresh(context: Context) -> None:
+    """A holder's refresh fails after its lease, when another holder has redeemed the token. It must not count."""
+    with ExitStack() as cleanup, ThreadPoolExecutor(1) as tab:
+        office = Office(context, cleanup, 3, FAST)
+        session = office.log_in("ann")
+
+        def refuse_once(_form: dict[str, str]) -> tuple[int, dict]:
+            del office.provider.redeem
+            office.pause_first_holder(session)
+            return INVALID_GRANT
+
+        office.provider.redeem = refuse_once
+        # After three intervals, a request waits for the refresh.
+        time.sleep(3 * FAST["chronik.oidc.refresh.interval.ms"] / 1000)
+        tab.submit(office.api, "rights", session)
+        eventually("the holder is paused", lambda: office.paused)
+        office.resume_after_refresh(session)
+        assert not re.search("audit_login_failed.*Oidc:ann", office.logs())
 
 
 @test("single_sign_on.provider_hangs", RECORDS, seconds_max=180, **OWN_NODES)

@@ -23,7 +23,7 @@ const RETRIES_PER_INTERVAL: u32 = 12;
 /// The holders' claims are staggered by this interval, so that they rarely compete.
 const TURN: Duration = Duration::from_secs(1);
 /// How long a holder waits for the claiming node to report the result of its refresh.
-const LEASE: Duration = Duration::from_secs(30);
+pub const CLAIM_LEASE: Duration = Duration::from_secs(30);
 
 /// What the holders of a single sign-on need to refresh it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -104,7 +104,8 @@ impl Confirmation {
 
     /// Whether one more failure of the provider ends the session.
     pub(super) fn is_last_try(&self, renewal: &Renewal, now: Instant) -> bool {
-        self.failed.is_some_and(|failed| now < failed + LEASE) && self.is_overdue(renewal, now)
+        self.failed.is_some_and(|failed| now < failed + CLAIM_LEASE)
+            && self.is_overdue(renewal, now)
     }
 
     /// Handles a request, and schedules a refresh if one is due. An unused session is never refreshed, so the
@@ -149,7 +150,7 @@ impl Confirmation {
                 .claim(now)
                 .is_none_or(|held| held == claim || held.generation < claim.generation);
         if agrees {
-            self.step = Step::Claimed(claim, now + LEASE);
+            self.step = Step::Claimed(claim, now + CLAIM_LEASE);
         }
         agrees
     }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chronik_security::oidc::OidcError;
-use chronik_security::sessions::{Claim, Digest, Refreshed, Session};
+use chronik_security::sessions::{CLAIM_LEASE, Claim, Digest, Refreshed, Session};
 use futures_util::StreamExt as _;
 use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::FuturesUnordered;
@@ -59,10 +59,10 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim
     let sessions = &node.security.sessions;
     let clock = &node.env.clock;
     let needed = majority(renewal.holders.len());
-    if gather(node, key, &renewal.holders, &Request::Claim(claim), needed)
-        .await
-        .is_err()
-    {
+    // If this process is paused beyond the lease, another holder may have redeemed the token.
+    let lease_end = clock.now() + CLAIM_LEASE;
+    let claimed = gather(node, key, &renewal.holders, &Request::Claim(claim), needed).await;
+    if claimed.is_err() || clock.now() >= lease_end {
         return sessions.on_claim_lost(&key, claim, clock.now());
     }
     let principal = &session.grant.principal;
@@ -70,6 +70,9 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim
     let outcome = oidc
         .refresh(principal, &renewal.subject, renewal.user_info, token)
         .await;
+    if outcome.is_err() && clock.now() >= lease_end {
+        return sessions.on_claim_lost(&key, claim, clock.now());
+    }
     let attempt = Attempt::of_single_sign_on(SocketAddr::new(session.origin.address, 0), true);
     node.record_outcome(
         attempt,
