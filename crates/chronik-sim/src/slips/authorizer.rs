@@ -19,6 +19,7 @@ const AUTHORIZER: &str = "authorizer.class.name";
 pub(super) fn run_steps(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
     nodes.set("super.users", "User:ANONYMOUS");
     nodes.start_all()?;
+    nodes.make_topic()?;
     nodes.set(
         AUTHORIZER,
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -89,6 +89,11 @@ fn a_node_keeps_its_invariants_through_crashes_and_failing_disks_seeds_11_to_20(
 }
 
 #[test]
+fn a_node_without_the_authorizer_setting_enforces_the_clusters_acls() {
+    assert_clean("slips", 13, &chronik_sim::slips::run(13, Level::INFO));
+}
+
+#[test]
 fn one_slip_under_default_settings_costs_no_record_seeds_1_to_20() {
     for seed in seeds(5, 1..=20) {
         assert_clean("slips", seed, &chronik_sim::slips::run(seed, Level::INFO));
