@@ -180,7 +180,8 @@ def iam_login(context: Context) -> None:
                 "sasl.jaas.config": f"{module} required;",
                 f"sasl.{kind}.callback.handler.class": f"{package}.{handler}",
             }
-            line = f"copy {mechanism} --once --source-config {write_properties(context, properties)}"
+            file = write_properties(context, properties)
+            line = f"copy {mechanism} --once --allow-open-target --source-config {file}"
             code, _, said = migrate(target, far.address, line, **variables | {"AWS_SECRET_ACCESS_KEY": "wrong"})
             assert code == 1 and mechanism in said, said
             code, copied, said = migrate(target, far.address, line, **variables)
