@@ -40,7 +40,7 @@ clusterSecret:
 
 tls:
   # TLS for clients, between nodes and for HTTP, with a generated CA. auto turns it on in a new release, and changes
-  # nothing in an installed one.
+  # nothing in an installed one. Without TLS, HTTP passwords travel unencrypted.
   enabled: auto
   # Instead, a Secret with tls.crt, tls.key and ca.crt. The certificate must name the Service and
   # *.NAME-headless.NAMESPACE.svc.cluster.local. A renewed one needs no restart.

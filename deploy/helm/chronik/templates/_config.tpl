@@ -59,8 +59,8 @@
   "chronik.admin.password.file" "/etc/chronik-users/admin"
   "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer") }}
 {{- end }}
-{{- if and (include "chronik.metricsUser" .) (not (include "chronik.tlsSecret" .)) }}
-{{- /* These values ask for a login of Prometheus without TLS. */}}
+{{- if and (include "chronik.usersSecret" .) (not (include "chronik.tlsSecret" .)) }}
+{{- /* These values ask for logins without TLS, which Prometheus and the registry's clients need too. */}}
 {{- $_ := set $settings "chronik.http.allow.plaintext.logins" true }}
 {{- end }}
 {{- if (.Values.alerts).existingSecret }}
