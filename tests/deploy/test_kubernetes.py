@@ -220,6 +220,8 @@ class Kubernetes(Release):
         self.chronik("produce", "greetings", stdin="hello\n")
         self.upgrade("replicas=3")
         wait_for_voters(3)
+        # The topic has grown with the cluster.
+        self.chronik("topic", "alter", "greetings", "--replication-factor=1", "--wait")
         # Without the StatefulSet, the pods tell which nodes must be removed.
         self.kubectl("delete", "statefulset", "log-chronik", "--cascade=orphan")
         self.upgrade("replicas=1")

@@ -89,7 +89,7 @@ class Administrator(hosts.Hosts):
         self.addCleanup(server.shutdown)
         self.webhook = f"http://{hosts.ADMIN_ADDRESS}:{server.server_port}/hook"
         go = {name: run("go", "env", name).strip() for name in ["GOMODCACHE", "GOCACHE"]}
-        modules = f"{CLIENTS}/kafkajs/node_modules:{ROOT}/crates/chronik-console/web/node_modules"
+        modules = f"{CLIENTS}/kafkajs/node_modules:{ROOT}/target/console/node_modules"
         path = f"{self.bin}:{os.environ['PATH']}"
         self.variables = {"PATH": path, "HOME": str(self.home), "NODE_PATH": modules, "GOPROXY": "off", **go}
 
