@@ -8,11 +8,10 @@
 //! checksums (`chronik-import`).
 
 use crate::image::MetadataImage;
-use crate::record::MetadataRecord;
 use crate::registry_topic::metadata_log;
 use crate::request::{AlterConfigOp, ConfigAlteration};
 
-const PREFIX: &str = "chronik.copied.acls.";
+pub(crate) const PREFIX: &str = "chronik.copied.acls.";
 
 /// The checksums that are stored for a source cluster.
 #[must_use]
@@ -44,20 +43,6 @@ pub fn replacement(source: &str, checksums: &[i64]) -> ConfigAlteration {
         ops: vec![(format!("{PREFIX}{source}"), AlterConfigOp::Set(Some(value)))],
         replace: false,
     }
-}
-
-/// Returns the record for a change built by [`replacement`], or `None` for any other change.
-pub(crate) fn decide(alteration: &ConfigAlteration) -> Option<MetadataRecord> {
-    let [(name, AlterConfigOp::Set(value))] = &alteration.ops[..] else {
-        return None;
-    };
-    (alteration.resource == metadata_log() && name.starts_with(PREFIX)).then(|| {
-        MetadataRecord::ConfigChanged {
-            resource: metadata_log(),
-            name: name.clone(),
-            value: value.clone(),
-        }
-    })
 }
 
 #[cfg(test)]

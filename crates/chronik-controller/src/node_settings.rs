@@ -11,11 +11,10 @@
 use chronik_types::NodeId;
 
 use crate::image::MetadataImage;
-use crate::record::MetadataRecord;
 use crate::registry_topic::metadata_log;
 use crate::request::{AlterConfigOp, ConfigAlteration};
 
-const PREFIX: &str = "chronik.node.";
+pub(crate) const PREFIX: &str = "chronik.node.";
 
 /// The values that one node has shared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,20 +62,6 @@ impl MetadataImage {
             replace: false,
         })
     }
-}
-
-/// Returns the record for a change built by [`MetadataImage::share_node_settings`], or `None` for any other change.
-pub(crate) fn decide(alteration: &ConfigAlteration) -> Option<MetadataRecord> {
-    let [(name, AlterConfigOp::Set(value))] = &alteration.ops[..] else {
-        return None;
-    };
-    (alteration.resource == metadata_log() && name.starts_with(PREFIX)).then(|| {
-        MetadataRecord::ConfigChanged {
-            resource: metadata_log(),
-            name: name.clone(),
-            value: value.clone(),
-        }
-    })
 }
 
 #[cfg(test)]

@@ -86,9 +86,8 @@ fn alter_one(
     if let Some(records) = record_losses::decide(image, alteration) {
         return records;
     }
-    let record = crate::node_settings::decide(alteration)
-        .or_else(|| crate::copied_acls::decide(alteration))
-        .or_else(|| crate::disconnects::decide(image, alteration));
+    let record =
+        stored_as_given(alteration).or_else(|| crate::disconnects::decide(image, alteration));
     if let Some(record) = record {
         return Ok(vec![record]);
     }
@@ -232,6 +231,21 @@ fn validate(
         ConfigResource::Group(_) => validate_group(all, &cluster),
         ConfigResource::ClientMetrics(_) => validate_client_metrics(all),
     }
+}
+
+/// Returns the record for a node's shared settings or a migration's copied ACLs, or `None` for any other change.
+fn stored_as_given(alteration: &ConfigAlteration) -> Option<MetadataRecord> {
+    let [(name, AlterConfigOp::Set(value))] = &alteration.ops[..] else {
+        return None;
+    };
+    let resource = crate::registry_topic::metadata_log();
+    let prefixes = [crate::node_settings::PREFIX, crate::copied_acls::PREFIX];
+    let is_known = prefixes.iter().any(|prefix| name.starts_with(prefix));
+    (alteration.resource == resource && is_known).then(|| MetadataRecord::ConfigChanged {
+        resource,
+        name: name.clone(),
+        value: value.clone(),
+    })
 }
 
 /// Rejects duplicate keys and null values, which are invalid for any resource.
