@@ -1,4 +1,4 @@
-//! The confirmation prompt for commands that cannot be undone.
+//! The confirmation prompt for commands that delete data.
 
 use std::io::{self, IsTerminal as _};
 
@@ -15,23 +15,35 @@ pub(crate) fn yes_flag() -> Arg {
 
 /// Whether to prompt for confirmation: standard input and standard error are terminals, and `--yes` was not passed.
 pub(crate) fn asks(args: &ArgMatches) -> bool {
-    can_answer(args) && io::stderr().is_terminal()
+    !args.get_flag("yes") && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Like [`asks`], but standard error need not be a terminal.
-pub(crate) fn can_answer(args: &ArgMatches) -> bool {
-    !args.get_flag("yes") && io::stdin().is_terminal()
-}
-
-/// Shows the plan, and fails unless the operator accepts it. `verb` names the action in the prompt.
+/// Shows the plan of an action that cannot be undone, and fails unless the operator accepts it. `verb` names the action
+/// in the prompt.
 pub(crate) fn confirm(plan: &str, verb: &str) -> Outcome {
     note(plan);
+    prompt("This cannot be undone. ", verb)
+}
+
+/// The failure of a command that needs a confirmation, and has nobody to ask.
+pub(crate) fn unconfirmed() -> Failure {
+    let stream = if io::stdin().is_terminal() {
+        "error"
+    } else {
+        "input"
+    };
+    let text = format!(
+        "nothing was changed: standard {stream} is not a terminal, so pass --yes to confirm"
+    );
+    Failure::new(ExitCode::Usage, text)
+}
+
+/// Fails unless the operator types "yes".
+pub(crate) fn prompt(remark: &str, verb: &str) -> Outcome {
     if !io::stdin().is_terminal() {
-        let text =
-            "nothing was changed: standard input is not a terminal, so pass --yes to confirm";
-        return Err(Failure::new(ExitCode::Usage, text));
+        return Err(unconfirmed());
     }
-    note(&format!("This cannot be undone. Type \"yes\" to {verb}:"));
+    note(&format!("{remark}Type \"yes\" to {verb}:"));
     let mut response = String::new();
     if io::stdin().read_line(&mut response).is_err() || response.trim() != "yes" {
         return Err(Failure::new(ExitCode::Failure, "nothing was changed"));

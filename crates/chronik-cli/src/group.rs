@@ -88,12 +88,15 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    guard::ask(
+    let effect = format!(
+        "this deletes the committed offsets of {}",
+        some_of(names.clone().cloned())
+    );
+    let undo = chronik_deletions::Undo::of_offsets(&client).await;
+    guard::before_loss(
         args,
-        &format!(
-            "this deletes the committed offsets of {}",
-            some_of(names.clone().cloned())
-        ),
+        &[effect],
+        (guard::Loss::Intended, Some(&undo)),
         "delete them",
     )?;
     let mut results = Vec::new();
@@ -106,6 +109,9 @@ async fn delete(args: &ArgMatches) -> Outcome {
             Some(ErrorCode::GroupIdNotFound) => missing(name),
             _ => cluster::words(&error),
         });
+        if result.is_ok() {
+            guard::note_undo(args, &undo, "group", name);
+        }
         results.push((name, result.map(|()| true)));
     }
     output::deletions(args, "group", &results)

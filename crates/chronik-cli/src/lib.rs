@@ -59,6 +59,7 @@ mod timestamps;
 mod tls;
 mod topic;
 mod txn;
+mod undo;
 mod user;
 mod verify;
 mod version;
@@ -165,6 +166,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(schema::command())
         .subcommand(group::command())
         .subcommand(txn::command())
+        .subcommand(undo::command())
         .subcommand(client::command())
         .subcommand(cluster::command())
         .subcommand(alerts::command())
@@ -232,6 +234,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("group", args)) => group::run(args),
         Some(("client", args)) => client::run(args),
         Some(("alerts", args)) => alerts::run(args),
+        Some(("undo", args)) => cluster::run(undo::run(args)),
         Some(("txn", args)) => txn::run(args),
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("migrate", args)) => migrate::run(args),

@@ -10,8 +10,11 @@ mod describe;
 mod salvage;
 mod trim;
 
+use std::collections::BTreeMap;
+
+use chronik_client::each_node::Unavailable;
 use chronik_client::{Client, ConfigChange, ConfigTarget, IfMissing, NewTopic, Operation};
-use chronik_deletions::internal_topic_contents;
+use chronik_deletions::{Undo, internal_topic_contents};
 use chronik_settings::Scope;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
@@ -23,7 +26,7 @@ use super::output::{self, Output, table};
 use super::{Outcome, cluster};
 use crate::args::flag;
 use crate::confirm::yes_flag;
-use crate::guard;
+use crate::guard::{self, Loss};
 use cluster::explain;
 use cluster::operate::{self, Mode};
 
@@ -35,7 +38,7 @@ pub(crate) fn command() -> Command {
         .subcommand(create_command())
         .subcommand(
             Command::new("list")
-                .about("List topics")
+                .about("List topics, with the size of one replica on the disks")
                 .arg(flag(
                     "internal",
                     "Include internal topics such as __consumer_offsets",
@@ -59,13 +62,13 @@ pub(crate) fn command() -> Command {
         .subcommand(trim::command()).subcommand(salvage::command())
         .subcommand(
             Command::new("delete")
-                .about("Delete topics and all their records")
+                .about("Delete topics; `chronik undo` brings them back for a day")
                 .arg(Arg::new("NAME").num_args(1..).required(true).help("Topics to delete"))
                 .arg(flag(
                     "if-exists",
                     "Do not fail if a topic does not exist",
                 ))
-                .args([backup::wait_option(), yes_flag()])
+                .args([permanently_flag(), backup::wait_option(), yes_flag()])
                 .arg(flag("dry-run", "Count the records, and delete nothing"))
                 .arg(flag(
                     "force",
@@ -145,6 +148,19 @@ fn alter_command() -> Command {
                 .required(true),
         )
         .arg(cluster::bootstrap())
+}
+
+fn permanently_flag() -> Arg {
+    flag("permanently", "Keep nothing in the trash")
+}
+
+/// With `--permanently`, a loss that could be undone becomes final.
+fn undo_unless_permanent(args: &ArgMatches, undo: Undo) -> Undo {
+    if args.get_flag("permanently") {
+        Undo::impossible("--permanently keeps nothing in the trash")
+    } else {
+        undo
+    }
 }
 
 fn json_flag() -> Arg {
@@ -273,6 +289,14 @@ async fn create_one(
 async fn list(args: &ArgMatches) -> Outcome {
     let client = cluster::connect(args).await?;
     let topics = client.all_topics().await.map_err(explain)?;
+    let mut sizes = BTreeMap::<String, u64>::new();
+    for ((name, _), replicas) in client
+        .replica_sizes(None, &mut Unavailable::default())
+        .await
+    {
+        let largest = replicas.values().map(|size| size.local).max();
+        *sizes.entry(name).or_default() += largest.unwrap_or(0).unsigned_abs();
+    }
     let shown = topics
         .into_iter()
         .filter(|(_, topic)| args.get_flag("internal") || !topic.internal)
@@ -291,6 +315,7 @@ async fn list(args: &ArgMatches) -> Outcome {
                     "partitions": topic.partitions.len(),
                     "replication_factor": replicas,
                     "internal": topic.internal,
+                    "size_bytes": sizes.get(&name),
                 })
             })
             .collect();
@@ -298,10 +323,14 @@ async fn list(args: &ArgMatches) -> Outcome {
     } else {
         let rows: Vec<_> = shown
             .map(|(name, topic, replicas)| {
+                let size = sizes
+                    .get(&name)
+                    .map_or_else(|| "-".to_owned(), |bytes| output::size(*bytes));
                 vec![
                     name,
                     topic.partitions.len().to_string(),
                     replicas.to_string(),
+                    size,
                 ]
             })
             .collect();
@@ -310,8 +339,8 @@ async fn list(args: &ArgMatches) -> Outcome {
             out.line("no topics; create one with `chronik topic create NAME`")?;
         } else {
             out.line(&table(
-                &["TOPIC", "PARTITIONS", "REPLICATION FACTOR"],
-                &[1, 2],
+                &["TOPIC", "PARTITIONS", "REPLICATION FACTOR", "SIZE"],
+                &[1, 2, 3],
                 rows,
             ))?;
         }
@@ -331,10 +360,11 @@ async fn alter(args: &ArgMatches) -> Outcome {
         .flatten();
     changes.extend(deleted.cloned().map(ConfigChange::Delete));
     let client = cluster::connect(args).await?;
-    let partitions = match client.topic(&topic, IfMissing::Fail).await {
-        Ok(found) => found.partitions,
+    let found = match client.topic(&topic, IfMissing::Fail).await {
+        Ok(found) => found,
         Err(error) => return Err(cluster::explain_existing(&client, &error).await),
     };
+    let partitions = &found.partitions;
     if let Some(factor) = args.get_one::<i16>("replication-factor") {
         if !args.get_flag("dry-run")
             && partitions
@@ -381,13 +411,15 @@ async fn alter(args: &ArgMatches) -> Outcome {
         .get_one::<i32>("partitions")
         .is_some_and(|count| count.unsigned_abs() as usize > partitions.len())
     {
-        guard::ask(
-            args,
-            &format!(
+        if let Some(harm) = chronik_deletions::growth_harm(&client, &topic, &found).await {
+            let undo = Undo::impossible("partitions cannot be removed");
+            guard::before_loss(args, &[harm], (Loss::SideEffect, Some(&undo)), "add them")?;
+        } else {
+            let effect = format!(
                 "with more partitions, keys of {topic} move to other partitions, which breaks their order"
-            ),
-            "add them",
-        )?;
+            );
+            guard::ask(args, &effect, "add them")?;
+        }
     }
     let mut warnings = remarks(Scope::Topic, &changes);
     warnings.extend(guard::before_settings(args, &client, &target, &changes).await?);
@@ -424,11 +456,12 @@ async fn delete(args: &ArgMatches) -> Outcome {
     let is_allowed =
         |name: &&String| internal_topic_contents(name).is_none() || args.get_flag("force");
     let allowed: Vec<_> = names.clone().filter(is_allowed).cloned().collect();
-    let mut lines = guard::preview_deletion(&client, &allowed).await;
+    let mut counted = guard::preview_deletion(&client, &allowed).await;
+    counted.undo = counted.undo.map(|undo| undo_unless_permanent(args, undo));
     if args.get_flag("dry-run") {
         let kept =
             names.filter(|name| !is_allowed(name) || !client.cluster().topics.contains_key(*name));
-        lines.extend(kept.map(|name| {
+        counted.lines.extend(kept.map(|name| {
             format!(
                 "topic {} does not exist, is hidden from this user, or needs --force",
                 output::printable(name)
@@ -438,10 +471,16 @@ async fn delete(args: &ArgMatches) -> Outcome {
             args,
             json!({ "dry_run": true }),
             "dry run: nothing was deleted",
-            &guard::warnings(&lines),
+            &counted.warnings(),
         );
     }
-    guard::warn_or_ask(args, &lines, "delete")?;
+    let undo = counted.undo.as_ref();
+    guard::before_loss(args, &counted.lines, (Loss::Intended, undo), "delete")?;
+    let cluster = client.cluster();
+    let ids = allowed
+        .iter()
+        .filter_map(|name| cluster.topics.get(name)?.id);
+    let ids: Vec<_> = ids.map(|id| id.to_string()).collect();
     let has_backup = backup::await_upload(args, &client, &allowed).await;
     let aftermath = Aftermath::before_deletion(&client, &allowed, has_backup).await;
     let mut results = Vec::new();
@@ -454,6 +493,9 @@ async fn delete(args: &ArgMatches) -> Outcome {
         };
         results.push((name, result));
     }
+    if args.get_flag("permanently") {
+        crate::undo::purge_matching(&client, |entry| ids.contains(&entry.id)).await?;
+    }
     if has_backup {
         backup::record_deletion(&client).await;
     }
@@ -464,6 +506,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
             args,
             &client,
             &Vec::from_iter(deleted.map(|(name, _)| name.as_str())),
+            undo.filter(|undo| undo.is_possible),
         )
         .await;
     printed

@@ -15,6 +15,7 @@ pub(crate) mod coordinator;
 mod flush_backup;
 mod group_states;
 mod groups;
+mod imported_batches;
 mod imported_transactions;
 mod log;
 mod offset_reset;
@@ -30,6 +31,7 @@ mod share_groups;
 mod status;
 mod tables;
 mod transactions;
+mod trash;
 mod trim;
 mod users;
 

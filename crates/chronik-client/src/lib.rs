@@ -21,11 +21,13 @@ pub mod json;
 pub mod lag;
 mod membership;
 mod metadata;
+pub mod partitioners;
 mod pool;
 mod producer;
 mod security;
 mod share;
 mod transactional;
+pub mod trash;
 
 pub use backoff::Retry;
 pub use client::{

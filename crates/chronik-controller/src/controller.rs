@@ -27,6 +27,7 @@ mod recreation;
 pub(crate) mod tests;
 mod tiering;
 mod topics;
+mod trash;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,6 +224,9 @@ impl Controller {
             ControllerRequest::DeleteTopics(request) => {
                 ControllerResponse::DeleteTopics(topics::delete(image, request, out))
             }
+            ControllerRequest::AlterTrash(request) => {
+                ControllerResponse::AlterTrash(trash::alter(image, request, out))
+            }
             ControllerRequest::CreatePartitions(request) => ControllerResponse::CreatePartitions(
                 partitions::create(self, image, request, random, out),
             ),
@@ -231,6 +235,7 @@ impl Controller {
                     &self.settings,
                     image,
                     request,
+                    random,
                     out,
                 ))
             }

@@ -9,6 +9,7 @@ mod apply;
 pub(crate) mod delta;
 mod intents;
 mod levels;
+mod trash;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 pub use apply::ApplyOutcome;
 pub use levels::Capability;
+pub(crate) use trash::RESTORED;
+pub use trash::TrashRules;
 
 use crate::acl::Acls;
 use crate::credentials::Credentials;
@@ -54,6 +57,7 @@ pub struct MetadataImage {
     /// The state that operators have requested for each node. A node with the default intent has no entry.
     pub(crate) intents: OrdMap<NodeId, NodeIntent>,
     pub(crate) moves: OrdMap<(TopicId, PartitionId), PlannedMove>,
+    pub(crate) trash: trash::Trash,
     /// The number of replicas on each broker, derived from `topics`. A broker without replicas has no entry.
     pub(crate) replica_counts: OrdMap<NodeId, usize>,
     /// The partitions without a leader, derived from `topics`.
@@ -251,7 +255,7 @@ impl MetadataImage {
         recoveries.any(|recovery| recovery.lost_voters.contains(&(node, directory)))
     }
 
-    /// A topic by name.
+    /// A topic by name. This also finds a topic in the trash, by its hidden name.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&TopicImage> {
         self.topics.get(self.names.get(name)?)
@@ -263,7 +267,7 @@ impl MetadataImage {
         self.topics.get(&id)
     }
 
-    /// All topics, by name.
+    /// All topics by name, including those in the trash.
     pub fn topics(&self) -> impl Iterator<Item = &TopicImage> {
         self.names.values().filter_map(|id| self.topics.get(id))
     }
@@ -383,6 +387,6 @@ impl MetadataImage {
     }
 }
 
-pub(crate) fn has_collision_characters(name: &TopicName) -> bool {
+fn has_collision_characters(name: &TopicName) -> bool {
     name.as_str().contains(['.', '_'])
 }

@@ -50,6 +50,7 @@ pub mod table;
 pub mod tiering;
 pub mod topic_config;
 pub mod topic_import;
+pub mod trash;
 mod typed_request;
 
 pub use batch::{BatchFull, DecisionBatch};
@@ -65,7 +66,9 @@ pub use entry::{EntryTooLarge, MetadataEntry};
 pub use error::{ApiError, ItemResult};
 pub use history::History;
 pub use image::delta::{MetadataDelta, TopicDelta};
-pub use image::{ApplyOutcome, BrokerRegistration, Capability, MetadataImage, TopicImage};
+pub use image::{
+    ApplyOutcome, BrokerRegistration, Capability, MetadataImage, TopicImage, TrashRules,
+};
 pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 pub use log_ends::choice::{ChosenLeader, LogTail, PendingElection};
 pub use log_ends::{LogEnd, LogEnds};

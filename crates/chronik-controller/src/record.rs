@@ -25,6 +25,7 @@ use crate::credentials::CredentialRecord;
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
 use crate::quota::{QuotaEntity, QuotaValues};
+use crate::trash::Entry;
 
 /// The maximum number of records that a user's request may generate, as in Kafka.
 pub const MAX_RECORDS_PER_USER_REQUEST: usize = 10_000;
@@ -107,6 +108,20 @@ pub enum MetadataRecord {
     TopicDeleted {
         /// The topic's id.
         id: TopicId,
+    },
+    /// A topic entered or left the trash, and its configuration with it. From level 28 of `chronik.version`.
+    TopicRenamed {
+        /// The topic's id.
+        id: TopicId,
+        /// Its new name.
+        name: TopicName,
+    },
+    /// An entry of the trash was added, changed or removed. From level 28 of `chronik.version`.
+    TrashChanged {
+        /// The entry's id.
+        id: Uuid,
+        /// The whole entry; `None` when it was removed.
+        entry: Option<Box<Entry>>,
     },
     /// A partition was created.
     PartitionCreated {
@@ -305,6 +320,8 @@ mod kind {
     pub(super) const BROKER_DISK_FAULT_CHANGED: u8 = 50;
     pub(super) const BROKER_ASIDE_CHANGED: u8 = 51;
     pub(super) const CONTROLLER_ELECTED: u8 = 52;
+    pub(super) const TOPIC_RENAMED: u8 = 53;
+    pub(super) const TRASH_CHANGED: u8 = 54;
 }
 
 /// The newest version of a record kind that this release can read.
@@ -323,6 +340,7 @@ impl MetadataRecord {
             kind::BROKER_DISK_FAULT_CHANGED => ChronikVersion::DiskFaults,
             kind::BROKER_ASIDE_CHANGED => ChronikVersion::Progress,
             kind::CONTROLLER_ELECTED => ChronikVersion::Histories,
+            kind::TOPIC_RENAMED | kind::TRASH_CHANGED => ChronikVersion::SafeDefaults,
             kind::ACL_CHANGED.. => ChronikVersion::Security,
             _ => ChronikVersion::Operations,
         }
@@ -343,6 +361,8 @@ impl MetadataRecord {
             Self::Credential(record) => record.kind(),
             Self::TopicCreated { .. } => kind::TOPIC_CREATED,
             Self::TopicDeleted { .. } => kind::TOPIC_DELETED,
+            Self::TopicRenamed { .. } => kind::TOPIC_RENAMED,
+            Self::TrashChanged { .. } => kind::TRASH_CHANGED,
             Self::PartitionCreated { .. } => kind::PARTITION_CREATED,
             Self::PartitionChanged { .. } => kind::PARTITION_CHANGED,
             Self::ConfigChanged { .. } => kind::CONFIG_CHANGED,
@@ -425,7 +445,11 @@ impl MetadataRecord {
             }
             Self::QuorumRecovered(recovery) => recovery.write(w),
             Self::Credential(record) => record.write(w),
-            Self::TopicCreated { id, name } => {
+            Self::TrashChanged { id, entry } => {
+                w.uuid(*id);
+                w.option(entry.as_deref(), |w, entry| entry.write(w));
+            }
+            Self::TopicCreated { id, name } | Self::TopicRenamed { id, name } => {
                 w.uuid(id.get());
                 w.str(name.as_str());
             }
@@ -537,6 +561,14 @@ impl MetadataRecord {
                 id: TopicId::new(r.uuid()?),
                 name: read_topic_name(r)?,
             },
+            kind::TOPIC_RENAMED => Self::TopicRenamed {
+                id: TopicId::new(r.uuid()?),
+                name: read_topic_name(r)?,
+            },
+            kind::TRASH_CHANGED => Self::TrashChanged {
+                id: r.uuid()?,
+                entry: r.option(Entry::read)?.map(Box::new),
+            },
             kind::TOPIC_DELETED => Self::TopicDeleted {
                 id: TopicId::new(r.uuid()?),
             },
@@ -604,6 +636,8 @@ fn kind_name(kind: u8) -> Option<&'static str> {
         }
         kind::TOPIC_CREATED => "TopicCreated",
         kind::TOPIC_DELETED => "TopicDeleted",
+        kind::TOPIC_RENAMED => "TopicRenamed",
+        kind::TRASH_CHANGED => "TrashChanged",
         kind::PARTITION_CREATED => "PartitionCreated",
         kind::PARTITION_CHANGED => "PartitionChanged",
         kind::CONFIG_CHANGED => "ConfigChanged",

@@ -22,6 +22,7 @@ use crate::log_ends::choice::ChosenLeader;
 use crate::operation::Operate;
 use crate::quota::AlterClientQuotas;
 use crate::record::{ConfigResource, Listener, SupportedFeature};
+use crate::trash::{AlterTrash, Author};
 
 pub(crate) use kind::RequestKind;
 
@@ -47,6 +48,8 @@ pub enum ControllerRequest {
     CreateTopics(CreateTopics),
     /// Kafka's DeleteTopics.
     DeleteTopics(DeleteTopics),
+    /// A change of the trash. From level 28 of `chronik.version`.
+    AlterTrash(AlterTrash),
     /// Kafka's CreatePartitions.
     CreatePartitions(CreatePartitions),
     /// Kafka's IncrementalAlterConfigs.
@@ -117,6 +120,7 @@ impl ControllerRequest {
             | Self::DeleteAcls(_)
             | Self::CreateTopics(_)
             | Self::DeleteTopics(_)
+            | Self::AlterTrash(_)
             | Self::CreatePartitions(_)
             | Self::IncrementalAlterConfigs(_)
             | Self::AlterClientQuotas(_)
@@ -158,6 +162,7 @@ impl ControllerRequest {
             Self::DeleteAcls(_) => RequestKind::DeleteAcls,
             Self::CreateTopics(_) => RequestKind::CreateTopics,
             Self::DeleteTopics(_) => RequestKind::DeleteTopics,
+            Self::AlterTrash(_) => RequestKind::AlterTrash,
             Self::CreatePartitions(_) => RequestKind::CreatePartitions,
             Self::IncrementalAlterConfigs(_) => RequestKind::IncrementalAlterConfigs,
             Self::AlterClientQuotas(_) => RequestKind::AlterClientQuotas,
@@ -301,6 +306,8 @@ pub enum TopicRef {
 pub struct DeleteTopics {
     /// The topics to delete. The response lists them in the same order.
     pub topics: Vec<TopicRef>,
+    /// Set if the topics go into the trash. From level 28 of `chronik.version`.
+    pub author: Option<Author>,
 }
 
 /// Partitions to add.
@@ -326,6 +333,8 @@ pub struct CreatePartitionsTopic {
 /// Configurations to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct IncrementalAlterConfigs {
+    /// Set if a shorter retention can be undone. From level 28 of `chronik.version`.
+    pub author: Option<Author>,
     /// The resources to change. The response lists them in the same order.
     pub resources: Vec<ConfigAlteration>,
     /// Whether to validate the request without applying it.

@@ -80,6 +80,8 @@ pub enum ControllerResponse {
     CreateTopics(Vec<(String, ItemResult<CreatedTopic>)>),
     /// The result for each topic.
     DeleteTopics(Vec<(TopicRef, ItemResult<DeletedTopic>)>),
+    /// Whether the trash was changed.
+    AlterTrash(ItemResult<()>),
     /// The result for each topic.
     CreatePartitions(Vec<(String, ItemResult<()>)>),
     /// The result for each resource.

@@ -19,7 +19,7 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, ClusterId, LogIndex, ProducerId, TopicId};
 
 use crate::image::delta::MetadataDelta;
-use crate::image::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
+use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::record::{
     BrokerRegistered, ConfigResource, MetadataRecord, PartitionRegistration,
     durability_from_number, durability_number, read_topic_name,
@@ -65,6 +65,10 @@ impl MetadataImage {
                     after: Some(mark.after),
                 }),
         );
+        records.extend(self.trash().map(|entry| MetadataRecord::TrashChanged {
+            id: entry.id,
+            entry: Some(Box::new(entry.clone())),
+        }));
         let version = if records.is_empty() {
             partitions.map(|state| state.version()).max().unwrap_or(1) + 1
         } else {
@@ -136,12 +140,7 @@ impl MetadataImage {
             image.brokers.insert(broker.node, Arc::new(broker));
         }
         for topic in r.list(|r| read_topic(r, version))? {
-            image.names.insert(topic.name.clone(), topic.id);
-            if has_collision_characters(&topic.name) {
-                image
-                    .collisions
-                    .insert(topic.name.collision_key(), topic.name.clone());
-            }
+            image.index_name(&topic.name, topic.id);
             for (partition, state) in topic.partitions() {
                 image.index_partition((topic.id, partition), None, Some(state));
             }

@@ -176,7 +176,8 @@ impl MetadataImage {
     #[must_use]
     pub fn table(&self, topic: &TopicImage) -> Option<TableSettings> {
         let configs = self.configs(&ConfigResource::Topic(topic.name.clone()))?;
-        configs.get(MODE).filter(|mode| is_on(mode))?;
+        let mode = configs.get(MODE);
+        mode.filter(|mode| is_on(mode) && !self.is_trashed(topic.id))?;
         let millis = |name, default| {
             let value = configs.get(name).map_or(default, String::as_str);
             value.trim().parse().ok().map(Duration::from_millis)

@@ -18,6 +18,8 @@ use crate::error::ApiError;
 use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
 use crate::{table, tiering, topic_import};
 
+/// The age from which records give way on a disk that is nearly full.
+pub const FULL_DISK_RETENTION: &str = "chronik.disk.full.retention.ms";
 /// The topic configuration that overrides `segment.bytes` and allows much smaller segments.
 pub const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 
@@ -105,6 +107,9 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
          and listed only where it is set."),
     row(crate::backup::ENABLED, Keeps, Boolean, "true", Any, "",
         "Whether the topic is backed up to the nodes' chronik.remote.url. Listed only where it is set."),
+    row(FULL_DISK_RETENTION, CanDelete, Long, "-1", at_least(-1.0), "chronik.log.disk.full.retention.ms",
+        "When a disk is nearly full, the oldest records give way, but none that is younger than this, in milliseconds. \
+         With -1 none does, and writes stop instead. Listed only where it is set."),
     row(tiering::STORE, Keeps, Text, "", Any, "",
         "The id of the store that has a tiered topic's evicted records. The cluster sets it. Listed only for a \
          client that names it."),
@@ -260,6 +265,7 @@ impl TopicConfig {
             crate::backup::ENABLED,
             crate::registry_topic::OWNED,
             tiering::STORE,
+            FULL_DISK_RETENTION,
             INTERNAL_SEGMENT_BYTES,
         ];
         !own.contains(&self.name)
@@ -272,7 +278,7 @@ impl TopicConfig {
     /// for topics that set it.
     #[must_use]
     pub fn is_optional_feature(&self) -> bool {
-        self.name == crate::backup::ENABLED
+        [crate::backup::ENABLED, FULL_DISK_RETENTION].contains(&self.name)
             || schemas::NAMES.contains(&self.name)
             || (table::NAMES.contains(&self.name)
                 && ![table::ERASURES, table::RESUME].contains(&self.name))

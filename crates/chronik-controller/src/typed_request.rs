@@ -17,6 +17,7 @@ use crate::response::{
     AlterPartitionResults, ControllerResponse, CreatedTopic, DeletedTopic, PartitionResults,
     ProducerIdBlock,
 };
+use crate::trash::AlterTrash;
 
 /// The content of a [`ControllerRequest`].
 pub trait TypedRequest {
@@ -74,6 +75,7 @@ typed!(AlterPartition -> ItemResult<AlterPartitionResults>);
 typed!(AlterPartitionReassignments -> ItemResult<PartitionResults>);
 typed!(AlterScramCredentials -> Vec<(String, ItemResult<()>)>);
 typed!(AlterToken -> ItemResult<Timestamp>);
+typed!(AlterTrash -> ItemResult<()>);
 typed!(CreateCluster -> ItemResult<()>);
 typed!(CreatePartitions -> Vec<(String, ItemResult<()>)>);
 typed!(CreateTopics -> Vec<(String, ItemResult<CreatedTopic>)>);

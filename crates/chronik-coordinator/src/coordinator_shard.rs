@@ -95,6 +95,12 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// Called when topics were deleted. [`Self::due`] later returns the tombstones for any state about them.
     fn topics_deleted(&mut self, _now: Now, _topics: &[(Str, TopicId)]) {}
 
+    /// Called when topics have entered or left the trash, each with its former name, its id and its new name.
+    fn topics_renamed(&mut self, _topics: &[(Str, TopicId, Str)]) {}
+
+    /// Catches the renames for which the previous coordinator failed before it had moved the state.
+    fn check_topic_names<'a>(&mut self, _name_of: impl Fn(TopicId) -> Option<&'a str>) {}
+
     /// Treats all topics except the `known` ones as deleted. This catches deletions for which the previous coordinator
     /// failed before it had cleaned up. `known` must be based on metadata that is at least as new as the log.
     fn unknown_topics(&mut self, _known: impl Fn(TopicId) -> bool) {}

@@ -57,7 +57,7 @@ pub use group::settings::Settings;
 pub use group::share_state::{
     ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange, StoredState,
 };
-pub use group::view::{GroupState, GroupSubscriptionView, GroupView, MemberView};
+pub use group::view::{GroupPositions, GroupState, GroupSubscriptionView, GroupView, MemberView};
 pub use memory::CoordinatorMemory;
 pub use placement::partition_of;
 pub use shard::{FollowUp, GroupShard, Request, ShardCounts};

@@ -36,6 +36,7 @@ use crate::group::pending_offsets::OffsetKey;
 use crate::group::reply::Reply;
 use crate::group::settings::Settings;
 use crate::group::shared::Shared;
+use crate::group::view::GroupPositions;
 use crate::group::view::GroupSubscriptionView;
 use crate::group::view::{GroupState, GroupView};
 
@@ -45,6 +46,7 @@ mod commit;
 mod consumer;
 mod group;
 mod record;
+mod renames;
 mod request;
 mod share;
 mod step;
@@ -119,7 +121,8 @@ pub struct GroupShard {
     /// Deletion jobs that are postponed until a transaction marker arrives. Their tombstones would otherwise also
     /// remove a pending offset of a newer topic with the same name.
     expunge_after_marker: Vec<Expunge>,
-    /// When to retry the jobs in `expunge`.
+    renames: renames::Renames,
+    /// When to retry the jobs in `expunge` and `renames`.
     expunge_at: Instant,
 }
 
@@ -142,6 +145,7 @@ impl CoordinatorShard for GroupShard {
             last: 0,
             expunge: VecDeque::new(),
             expunge_after_marker: Vec::new(),
+            renames: renames::Renames::default(),
             expunge_at: Instant::default(),
         }
     }
@@ -225,7 +229,8 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let expunge = (!self.expunge.is_empty()).then_some(self.expunge_at);
+        let expunge =
+            (!self.expunge.is_empty() || self.renames.is_due()).then_some(self.expunge_at);
         let deadline = self.shared.deadlines.next();
         // No records should be left queued between calls. If any are, return a deadline in the past, so that `due` is
         // called at once.
@@ -234,7 +239,7 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn due(&mut self, now: Now) -> Option<Decision<FollowUp>> {
-        if let Some(step) = self.expunge_some(now) {
+        if let Some(step) = self.rename_some(now).or_else(|| self.expunge_some(now)) {
             return Some(self.decision(step));
         }
         while let Some(Timer { group: id, kind }) = self.shared.deadlines.pop(now.instant) {
@@ -337,6 +342,14 @@ impl CoordinatorShard for GroupShard {
                 group.start_timers(&mut self.shared, now);
             }
         }
+    }
+
+    fn topics_renamed(&mut self, topics: &[(Str, TopicId, Str)]) {
+        self.queue_renames(topics);
+    }
+
+    fn check_topic_names<'a>(&mut self, name_of: impl Fn(TopicId) -> Option<&'a str>) {
+        self.queue_missed_renames(name_of);
     }
 
     fn unknown_topics(&mut self, known: impl Fn(TopicId) -> bool) {
@@ -504,6 +517,11 @@ impl GroupShard {
     /// The events to log since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.shared.notices)
+    }
+
+    /// Where a group would resume. Returns `None` for an unknown group.
+    pub fn positions(&self, id: &str) -> Option<GroupPositions> {
+        Some(self.groups.get(id)?.resumes_at(&self.shared))
     }
 
     /// A committed offset.

@@ -13,8 +13,8 @@ use chronik_types::{PartitionId, Timestamp};
 
 use crate::placement::Placement;
 use crate::redrive::DeadLetter;
-use crate::sample::{Ends, Sample};
 use crate::{CopyError, OtherReaders, PartitionChoice, Partitioner, Schemas, Skip, TopicLimits};
+use chronik_client::partitioners::{Ends, Sample};
 
 /// The size of a batch, unless the target's limit is lower.
 const BATCH_BYTES: usize = 512 << 10;

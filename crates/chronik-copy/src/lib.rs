@@ -9,16 +9,14 @@
 mod copier;
 mod error;
 mod limits;
-mod partitioner;
 mod placement;
 mod redrive;
-mod sample;
 mod schemas;
 
+pub use chronik_client::partitioners::Partitioner;
 pub use copier::{Copier, CopyOptions, Outgoing, Prepared, Route};
 pub use error::CopyError;
 pub use limits::TopicLimits;
-pub use partitioner::Partitioner;
 pub use placement::PartitionChoice;
 pub use redrive::{OtherReaders, REDRIVES_MAX_DEFAULT, Skip};
 pub use schemas::{SchemaCheck, Schemas, has_schema_id};

@@ -3,7 +3,7 @@
 use chronik_types::PartitionId;
 
 use crate::Partitioner;
-use crate::sample::Sample;
+use chronik_client::partitioners::Sample;
 
 /// How the user wants the partitions to be chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -131,7 +131,7 @@ async fn count_records(
             kept.collect()
         }
         Cause::Compaction | Cause::TopicDeleted => ends.clone(),
-        Cause::UncleanElection | Cause::RowAge(_) => starts.clone(),
+        Cause::UncleanElection | Cause::RowAge(_) | Cause::FullDisk => starts.clone(),
     };
     // Looks up the offset of each partition's first record, because compaction may have left a gap between the log
     // start offset and that record.
@@ -177,6 +177,7 @@ impl Deletion {
                 Cause::Compaction => "compaction",
                 Cause::UncleanElection => "unclean_election",
                 Cause::RowAge(_) => "row_age",
+                Cause::FullDisk => "full_disk",
                 Cause::TopicDeleted => "topic_deleted",
             },
             text: String::new(),

@@ -11,6 +11,7 @@ mod count;
 mod effects;
 mod retention;
 mod text;
+mod undo;
 mod users;
 
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use chronik_client::each_node::{Topics, Unavailable};
 use chronik_client::health::TableStatus;
-use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
+use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget, Topic};
 use chronik_controller::table;
 use chronik_controller::topic_config::list;
 use serde::Serialize;
@@ -27,6 +28,7 @@ pub use self::count::Deletion;
 pub use self::effects::affects_topics;
 use self::retention::Cause;
 pub use self::text::{describe_trim, short_retentions};
+pub use self::undo::Undo;
 
 /// The data that a change would delete immediately.
 #[derive(Serialize, Default, Debug)]
@@ -34,6 +36,8 @@ pub struct Preview {
     /// The deletions, with the largest first.
     pub deletions: Vec<Deletion>,
     pub warnings: Vec<String>,
+    /// Whether the deletions can be undone. `None` if there are none.
+    pub undo: Option<Undo>,
     /// How many of the warnings are about a node that did not respond.
     #[serde(skip)]
     pub silent_nodes: usize,
@@ -94,13 +98,20 @@ impl Preview {
         preview
             .warnings
             .extend(tables.iter().filter_map(text::erased_rows_warning));
-        if preview.deletions.is_empty() {
-            preview.warnings.extend(short_retentions(changes));
-            preview
-                .warnings
-                .extend(of_topics.values().flat_map(|own| short_retentions(own)));
-            preview.warnings.dedup();
-        }
+        preview.warnings.extend(short_retentions(changes));
+        preview
+            .warnings
+            .extend(of_topics.values().flat_map(|own| short_retentions(own)));
+        preview.warnings.dedup();
+        let is_retention =
+            |cause: &Cause| matches!(cause, Cause::Age(_) | Cause::Size(_) | Cause::FullDisk);
+        preview.undo = match causes.values().flatten().all(is_retention) {
+            _ if preview.deletions.is_empty() => None,
+            true => Some(Undo::of_records(client).await),
+            false => Some(Undo::impossible(
+                "the trash keeps only what a shorter retention removes",
+            )),
+        };
         preview.later_losses = text::later_losses(&causes);
         preview.at_risk = needing_upload(causes);
         Ok(preview)
@@ -116,19 +127,33 @@ impl Preview {
                 .flat_map(|table| [text::lagging(table), text::erased_rows_warning(table)])
                 .flatten(),
         );
+        preview.undo = match topics
+            .keys()
+            .any(|name| internal_topic_contents(name).is_some())
+        {
+            _ if preview.deletions.is_empty() => None,
+            true => Some(Undo::impossible("the trash keeps no internal topic")),
+            false => Some(Undo::of_records(client).await),
+        };
         if !topics.is_empty() {
             let names = Vec::from_iter(topics.keys().cloned());
             preview.warnings.extend(users::describe(
                 &names,
                 &Box::pin(client.client_list(Some(&names))).await,
             ));
+            preview
+                .warnings
+                .extend(Box::pin(users::unread(client, topics)).await);
         }
         preview
     }
 
     /// Previews the effect of applying `retention` to the rows of these topics' tables.
     pub async fn of_table_retention(client: &Client, topics: &Topics, retention: Duration) -> Self {
-        Self::of_cause(client, topics, Cause::RowAge(retention)).await
+        let mut preview = Self::of_cause(client, topics, Cause::RowAge(retention)).await;
+        let undo = Undo::impossible("the trash keeps no rows of a table");
+        preview.undo = Some(undo).filter(|_| !preview.deletions.is_empty());
+        preview
     }
 
     async fn of_cause(client: &Client, topics: &Topics, cause: Cause) -> Self {
@@ -231,4 +256,22 @@ pub async fn trim_rejection_reason(
         "only compaction removes records from a topic with \
         cleanup.policy=compact; set it to compact,delete first",
     ))
+}
+
+/// Describes the harm of adding partitions to a topic whose keys must stay together: a compacted one with records.
+pub async fn growth_harm(client: &Client, name: &str, topic: &Topic) -> Option<String> {
+    let configs = client.describe_topic_configs(name).await.ok()?;
+    let policy = configs
+        .into_iter()
+        .find(|it| it.name == "cleanup.policy")?
+        .value?;
+    list(&policy).find(|item| *item == "compact")?;
+    let topics = Topics::from([(name.to_owned(), topic.clone())]);
+    let counted = Preview::of_cause(client, &topics, Cause::TopicDeleted).await;
+    counted.deletions.first().map(|_| {
+        format!(
+            "{name} is compacted: with more partitions its keys move, so their former values stay for ever and \
+             tombstones miss them; `chronik topic copy` into a larger topic keeps the keys together"
+        )
+    })
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chronik_controller::registry_topic::is_true;
-use chronik_controller::topic_config::{Hazard, TOPIC_CONFIGS, list};
+use chronik_controller::topic_config::{FULL_DISK_RETENTION, Hazard, TOPIC_CONFIGS, list};
 use chronik_controller::{table, tiering};
 
 /// The settings that decide which records a topic keeps. A limit of `None` is unlimited.
@@ -18,6 +18,7 @@ pub(crate) struct Retention {
     elects_uncleanly: bool,
     /// The retention of the table's rows, if the topic's table is enabled.
     row_ms: Option<u64>,
+    full_disk_ms: Option<u64>,
 }
 
 /// The reason why a change deletes records. If two causes are of the same variant, the cause that sorts first deletes
@@ -37,6 +38,8 @@ pub(crate) enum Cause {
     /// The topic's table deletes the rows that are older than this.
     RowAge(Duration),
     TopicDeleted,
+    /// A disk that is nearly full deletes records that it would have kept.
+    FullDisk,
 }
 
 impl Cause {
@@ -48,7 +51,7 @@ impl Cause {
             | Self::Size(_)
             | Self::Compaction
             | Self::TopicDeleted => true,
-            Self::UncleanElection | Self::RowAge(_) => false,
+            Self::UncleanElection | Self::RowAge(_) | Self::FullDisk => false,
         }
     }
 }
@@ -72,6 +75,7 @@ impl Retention {
             bytes: limit("retention.bytes").filter(|_| has_policy("delete")),
             is_compacted: has_policy("compact") && !is_tiered,
             is_tiered,
+            full_disk_ms: limit(FULL_DISK_RETENTION).filter(|_| has_policy("delete")),
             tombstone_ms: limit("delete.retention.ms"),
             compaction_lag_ms: limit("min.compaction.lag.ms"),
             elects_uncleanly: value("unclean.leader.election.enable")
@@ -96,6 +100,7 @@ impl Retention {
             (after.is_compacted && compacts_sooner).then_some(Cause::Compaction),
             (after.elects_uncleanly && !self.elects_uncleanly).then_some(Cause::UncleanElection),
             lower(self.row_ms, after.row_ms).map(|ms| Cause::RowAge(Duration::from_millis(ms))),
+            lower(self.full_disk_ms, after.full_disk_ms).map(|_| Cause::FullDisk),
         ];
         causes.into_iter().flatten().collect()
     }
@@ -120,7 +125,10 @@ mod tests {
         assert_eq!(read.into_inner(), Retention::names().collect());
         let defaults = Retention::names().filter_map(|name| topic_config(name)?.broker_synonym);
         let previewed: BTreeSet<_> = defaults
-            .chain([chronik_client::health::ShorterWindow::SETTING])
+            .chain([
+                chronik_client::health::ShorterWindow::SETTING,
+                "chronik.trash.ms",
+            ])
             .collect();
         let declared = BROKER_CONFIGS
             .iter()

@@ -77,6 +77,7 @@ pub(crate) fn describe(deletion: &Deletion, cause: Cause, cutoff_ms: i64) -> Str
             "deleting {topic} deletes up to {}",
             number_of(*records, "record")
         ),
+        Cause::FullDisk => format!("a full disk can delete {amount}"),
         Cause::Untiered => format!("turning tiered storage off deletes {amount}: the evicted ones"),
         Cause::Age(age) => format!("retention deletes up to {amount}: {}", older(age)),
         Cause::Size(bytes) => {
@@ -126,6 +127,7 @@ pub(crate) fn later_losses(causes: &BTreeMap<String, Vec<Cause>>) -> Vec<String>
             Cause::UncleanElection => {
                 "these topics can lose records in an unclean leader election from now on"
             }
+            Cause::FullDisk => "these topics lose their oldest records when a disk is nearly full",
             Cause::Untiered
             | Cause::Age(_)
             | Cause::Size(_)

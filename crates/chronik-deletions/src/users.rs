@@ -1,9 +1,13 @@
 //! The producers and consumers of topics that are about to be deleted.
 
+use std::collections::BTreeSet;
+
+use chronik_client::Client;
 use chronik_client::diagnostics::ClientList;
+use chronik_client::each_node::{NODE_TIMEOUT, Position, Topics, Unavailable};
 use chronik_findings::clients::ClientUse;
 use chronik_findings::text::span;
-use chronik_types::words::some_of;
+use chronik_types::words::{counted, some_of};
 
 const LINES_MAX: usize = 10;
 
@@ -39,6 +43,33 @@ pub(crate) fn describe(topics: &[String], clients: &ClientList) -> Vec<String> {
         format!("{more} more of these topics have clients; see `chronik client list`")
     }));
     shown
+}
+
+/// Names the groups that have not read all records of these topics. Groups that cannot be listed in time are left out.
+pub(crate) async fn unread(client: &Client, topics: &Topics) -> Option<String> {
+    let groups = tokio::time::timeout(NODE_TIMEOUT, client.list_groups())
+        .await
+        .ok()?
+        .ok()?;
+    let names: BTreeSet<_> = topics.keys().map(String::as_str).collect();
+    let commits = client.commits_of(&groups, &names, false).await;
+    let mut unavailable = Unavailable::default();
+    let ends = client
+        .offsets_of_all(topics, Position::End, &mut unavailable)
+        .await;
+    let lagging = commits.iter().filter_map(|(group, commits)| {
+        let lags = commits
+            .as_ref()
+            .ok()?
+            .iter()
+            .filter_map(|(partition, commit)| {
+                usize::try_from(ends.get(partition)? - commit.offset.get()).ok()
+            });
+        let lag = Some(lags.sum()).filter(|lag| *lag > 0)?;
+        Some(format!("{group} (up to {})", counted(lag, "record")))
+    });
+    let lagging = some_of(lagging);
+    (!lagging.is_empty()).then(|| format!("these groups have not read everything: {lagging}"))
 }
 
 fn name(client: &ClientUse) -> String {

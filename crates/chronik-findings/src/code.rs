@@ -348,10 +348,14 @@ codes! {
         TOPIC_TYPO = "topic_typo", Warning, Some(0),
             "A client automatically created a topic whose name is one typo from another's. It lasts for an hour.",
             "correct the name in the client, and delete the topic";
+        TOPIC_DELETED = "topic_deleted_in_use", Warning, Some(0),
+            "A topic was deleted while connected clients were reading or writing it. It lasts for an hour, or until \
+             the topic leaves the trash.",
+            "run `chronik undo topic` if that was a mistake, or else stop the clients";
         TOPIC_RECREATED = "topic_recreated", Warning, Some(0),
             "A client automatically created a topic within an hour of its deletion, and the topic has lost its \
              partition count or its settings. It is a note if the topic had the defaults. It lasts for an hour.",
-            "stop the client and delete the topic again, or restore the deleted one";
+            "stop the client and delete the topic again, or run `chronik undo topic`";
         TRANSACTION_OPEN = "transaction_open", Note, Some(0),
             "A transaction has been open for 10 s. It is a warning while a group is blocked.",
             "make its producer finish, or end it with `chronik txn abort`";

@@ -38,6 +38,8 @@ struct Growth {
     /// The growth rates of the most recent samples, in bytes per millisecond.
     rates: VecDeque<f64>,
     rate: f64,
+    /// The added bytes, with less weight for older samples. It still ranks the topics when none can grow any more.
+    recent: f64,
     /// The bytes added in the current period of `PERIOD_ROUNDS` samples. `periods` holds the average rates of the two
     /// previous periods. They capture a producer that writes in bursts, which the median of `rates` would miss.
     added: u64,
@@ -124,8 +126,10 @@ impl Forecast {
                 .sum::<f64>()
                 >= usable as f64
         };
-        // A disk that is already full is reported by another finding.
-        if usable == 0 || !is_full_after(HORIZON_MS) {
+        if usable == 0 {
+            return self.culprits(node);
+        }
+        if !is_full_after(HORIZON_MS) {
             self.filling_since_ms
                 .take_if(|_| !now.is_within(PERIOD_ROUNDS, self.filling_ms));
             return None;
@@ -142,14 +146,21 @@ impl Forecast {
         let (topic, growth) = growing
             .iter()
             .max_by_key(|(_, growth)| growth.after(left) as u64)?;
+        let largest = self.largest().filter(|(name, _)| name != topic);
         let finding = |culprit: &str| {
             let cause = format!(
-                "the disk of node {node} will be full in about {}: {} MiB are left, and {culprit} by {:.0} MiB an hour",
+                "the disk of node {node} will be full in about {}: {} MiB are left, and {culprit} by {:.0} MiB an hour{}",
                 span(left),
                 usable >> 20,
-                growth.rate * 3_600_000.0 / f64::from(1 << 20)
+                growth.rate * 3_600_000.0 / f64::from(1 << 20),
+                largest.map_or_else(String::new, |(name, bytes)| {
+                    format!("; the largest topic is {name}, with {} MiB", bytes >> 20)
+                })
             );
-            Finding::new(code::DISK_FILLING, Subject::node(node), cause)
+            let finding = Finding::new(code::DISK_FILLING, Subject::node(node), cause);
+            largest
+                .into_iter()
+                .fold(finding, |it, (name, _)| it.in_topic(name))
                 .since(since)
                 .as_note_if(is_doubtful)
         };
@@ -159,15 +170,47 @@ impl Forecast {
                     .with_remedy("find what else writes to that file system, or enlarge it"),
             );
         }
-        let name = argument(topic);
-        let remedy = format!(
-            "enlarge the disk, or limit each partition with `chronik topic alter {name} --config \
-             retention.bytes=BYTES`; `chronik client list --topic {name}` shows who writes"
-        );
         Some(
             finding(&format!("topic {topic} grows"))
-                .with_remedy(remedy)
+                .with_remedy(remedy(topic))
                 .in_topic(topic),
+        )
+    }
+
+    fn largest(&self) -> Option<(&String, u64)> {
+        let topics = self.topics.iter().filter(|(name, _)| !name.is_empty());
+        let sizes = topics.map(|(name, growth)| (name, growth.usage.bytes));
+        sizes
+            .max_by_key(|(_, bytes)| *bytes)
+            .filter(|(_, bytes)| *bytes > 0)
+    }
+
+    /// Names the topics that have filled the disk. It is a note, because another finding reports the full disk.
+    fn culprits(&self, node: NodeId) -> Option<Finding> {
+        let (largest, bytes) = self.largest()?;
+        let grown = self
+            .topics
+            .iter()
+            .filter(|(name, growth)| !name.is_empty() && growth.recent > 0.0);
+        let fastest = grown
+            .max_by(|a, b| a.1.recent.total_cmp(&b.1.recent))
+            .map(|(name, _)| name);
+        let cause = format!(
+            "on the full disk of node {node}, the largest topic is {largest}, with {} MiB{}",
+            bytes >> 20,
+            fastest.map_or_else(String::new, |name| format!(
+                ", and {name} has grown fastest"
+            ))
+        );
+        let finding = Finding::new(code::DISK_FILLING, Subject::node(node), cause);
+        let finding = finding
+            .with_remedy(remedy(fastest.unwrap_or(largest)))
+            .in_topic(largest);
+        Some(
+            fastest
+                .into_iter()
+                .fold(finding, |it, name| it.in_topic(name))
+                .as_note_if(true),
         )
     }
 
@@ -180,6 +223,10 @@ impl Forecast {
         for (name, usage) in topics {
             let growth = self.topics.entry(name).or_default();
             let before = std::mem::replace(&mut growth.usage, usage);
+            if before.replicas == usage.replicas || (before.replicas == 0 && self.rounds > 1) {
+                growth.recent =
+                    growth.recent * 0.9 + usage.bytes.saturating_sub(before.bytes) as f64;
+            }
             if before.replicas == usage.replicas {
                 growth
                     .rates
@@ -198,6 +245,15 @@ impl Forecast {
             }
         }
     }
+}
+
+fn remedy(topic: &str) -> String {
+    let name = argument(topic);
+    format!(
+        "enlarge the disk, limit each partition with `chronik topic alter {name} --config retention.bytes=BYTES`, or \
+         let old records give way with `--config chronik.disk.full.retention.ms=1h`; `chronik client list --topic \
+         {name}` shows who writes"
+    )
 }
 
 #[cfg(test)]

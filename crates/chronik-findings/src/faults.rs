@@ -52,6 +52,10 @@ pub enum Fault {
     MissingTopicAwaited,
     /// Like `MissingTopicWritten`, but the topic has been deleted.
     DeletedTopicWritten,
+    /// Like `MissingTopicAwaited`, but the topic has been deleted.
+    DeletedTopicAwaited,
+    /// The client was using a topic when that was deleted. The fault's detail is the user who deleted it.
+    DeletedInUse,
     ShortLivedProducer,
     CommitStorm,
 }
@@ -76,7 +80,8 @@ impl Fault {
             Self::Recreated => (code::TOPIC_RECREATED, 1, 120),
             // A producer retries every second, and a tool that polls for the topic asks far less often.
             Self::MissingTopicWritten | Self::DeletedTopicWritten => (code::TOPIC_MISSING, 21, 20),
-            Self::MissingTopicAwaited => (code::TOPIC_MISSING, 5, 20),
+            Self::MissingTopicAwaited | Self::DeletedTopicAwaited => (code::TOPIC_MISSING, 5, 20),
+            Self::DeletedInUse => (code::TOPIC_DELETED, 1, 120),
             Self::ShortLivedProducer => (code::PRODUCER_CHURN, 30, 20),
             Self::CommitStorm => (code::COMMIT_STORM, 2, 20),
         }
@@ -93,7 +98,9 @@ impl Fault {
     /// For how many rounds the fault must have recurred before it is a finding.
     const fn rounds_min(self) -> i64 {
         match self {
-            Self::MissingTopicWritten | Self::MissingTopicAwaited => MISSING_TOPIC_ROUNDS,
+            Self::MissingTopicWritten | Self::MissingTopicAwaited | Self::DeletedTopicAwaited => {
+                MISSING_TOPIC_ROUNDS
+            }
             Self::DeletedTopicWritten => DELETED_TOPIC_ROUNDS,
             _ => 0,
         }
@@ -140,12 +147,20 @@ impl Fault {
                 .in_topic(detail),
             Self::Recreated => finding(format!("{subject} was deleted, and a request created it again {detail}")
                 .trim_end().to_owned())
-                .with_remedy(format!("to delete it for good, stop the client first; to get the deleted topic back from \
-                                      a backup, run `chronik remote restore {name}`; \
+                .with_remedy(format!("to delete it for good, stop the client first; to get the deleted topic back, \
+                                      run `chronik undo topic {name}`; \
                                       auto.create.topics.enable=false prevents this"))
                 .as_note_if(detail.is_empty()),
-            Self::MissingTopicWritten | Self::MissingTopicAwaited | Self::DeletedTopicWritten => {
- finding(format!("{subject} does not exist, and clients keep asking for it"))
+            Self::DeletedInUse => finding(format!("{detail} deleted {subject} while clients were using it"))
+                .with_remedy(format!("if that was a mistake, run `chronik undo topic {name}`; otherwise stop the \
+                                      clients, and run `chronik undo purge {name}`")),
+            Self::DeletedTopicWritten | Self::DeletedTopicAwaited => {
+                finding(format!("{subject} was deleted, and clients keep asking for it"))
+                    .with_remedy(format!("stop the clients, or run `chronik undo topic {name}`"))
+                    .as_note_if(self == Self::DeletedTopicAwaited)
+            }
+            Self::MissingTopicWritten | Self::MissingTopicAwaited => {
+                finding(format!("{subject} does not exist, and clients keep asking for it"))
                     .with_remedy(format!("correct the name in the client, or run `chronik topic create {name}`"))
                     .as_note_if(self == Self::MissingTopicAwaited)
             }

@@ -342,6 +342,12 @@ impl Ledger {
         self.mutes.truncate(MUTES_MAX);
     }
 
+    /// Forgets the findings that no receiver has heard of.
+    pub fn forget_unsent(&mut self) {
+        self.entries
+            .retain(|entry| entry.is_closed || entry.announced.is_some());
+    }
+
     /// Merges another node's ledger into this one, keeping the newer version of each entry and mute.
     pub fn merge(&mut self, now_ms: i64, other: Self) {
         let mut entries = BTreeMap::<_, Entry>::new();

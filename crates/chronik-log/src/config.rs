@@ -6,6 +6,9 @@ use std::time::Duration;
 /// The topic settings that the log applies itself, under Kafka's names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogConfig {
+    /// The leader epoch in which the topic came back from the trash. A producer's first batch since then may have any
+    /// sequence, because the producer may have written to another topic of that name meanwhile.
+    pub restored_epoch: Option<chronik_types::LeaderEpoch>,
     /// `segment.bytes`.
     pub segment_bytes: u64,
     /// `segment.ms`.
@@ -51,6 +54,7 @@ impl Default for LogConfig {
             retention_bytes: None,
             timestamp_type: TimestampType::CreateTime,
             cleanup_delete: true,
+            restored_epoch: None,
             cleanup_compact: false,
             min_cleanable_dirty_millionths: 500_000,
             min_compaction_lag_ms: 0,

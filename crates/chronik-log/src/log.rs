@@ -17,6 +17,7 @@
 //! - `owner`: the topic id of a directory.
 //! - `snapshots`: when the producer state is written, and which of its files stay.
 //! - `old_log`: what a replica keeps while it is rebuilt.
+//! - `trash`: records that are kept for an undo.
 //! - `state`: everything behind the lock.
 //! - `closed`: totals of the closed segments.
 //! - `expiry`: producers that have stopped writing.
@@ -46,6 +47,7 @@ mod snapshots;
 mod state;
 mod time;
 mod transactions;
+mod trash;
 mod verifier;
 
 use std::ops::Range;
@@ -354,10 +356,12 @@ impl PartitionLog {
         self.lock().producers.describe_open()
     }
 
-    /// Whether the log has state for an idempotent producer.
+    /// Whether the log checks the sequences of an idempotent producer.
     #[must_use]
     pub fn has_producer(&self, id: ProducerId) -> bool {
-        self.lock().producers.contains(id)
+        let state = self.lock();
+        let producers = &state.producers;
+        producers.contains(id) && !producers.last_wrote_before(id, state.restored_at())
     }
 
     /// The greatest producer id in this range for which the log has state.

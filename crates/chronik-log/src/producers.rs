@@ -176,6 +176,12 @@ impl Producers {
         self.by_id.range(ids).next_back().map(|(id, _)| *id)
     }
 
+    /// Whether a producer's last batch lies before `offset`.
+    pub(crate) fn last_wrote_before(&self, id: ProducerId, offset: Option<Offset>) -> bool {
+        let last = || self.by_id.get(&id)?.batches.iter().next_back().copied();
+        offset.is_some_and(|offset| last().is_some_and(|last| last.last_offset < offset))
+    }
+
     pub(crate) fn contains(&self, id: ProducerId) -> bool {
         self.by_id.contains_key(&id)
     }

@@ -25,6 +25,8 @@ pub mod alter_security_request;
 pub mod alter_security_response;
 pub mod alter_share_group_offsets_request;
 pub mod alter_share_group_offsets_response;
+pub mod alter_trash_request;
+pub mod alter_trash_response;
 pub mod alter_user_scram_credentials_request;
 pub mod alter_user_scram_credentials_response;
 pub mod api_versions_request;
@@ -101,6 +103,8 @@ pub mod describe_topic_partitions_request;
 pub mod describe_topic_partitions_response;
 pub mod describe_transactions_request;
 pub mod describe_transactions_response;
+pub mod describe_trash_request;
+pub mod describe_trash_response;
 pub mod describe_user_scram_credentials_request;
 pub mod describe_user_scram_credentials_response;
 pub mod elect_leaders_request;
@@ -261,6 +265,8 @@ pub use alter_security_request::AlterSecurityRequest;
 pub use alter_security_response::AlterSecurityResponse;
 pub use alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 pub use alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
+pub use alter_trash_request::AlterTrashRequest;
+pub use alter_trash_response::AlterTrashResponse;
 pub use alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
 pub use alter_user_scram_credentials_response::AlterUserScramCredentialsResponse;
 pub use api_versions_request::ApiVersionsRequest;
@@ -337,6 +343,8 @@ pub use describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 pub use describe_topic_partitions_response::DescribeTopicPartitionsResponse;
 pub use describe_transactions_request::DescribeTransactionsRequest;
 pub use describe_transactions_response::DescribeTransactionsResponse;
+pub use describe_trash_request::DescribeTrashRequest;
+pub use describe_trash_response::DescribeTrashResponse;
 pub use describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 pub use describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse;
 pub use elect_leaders_request::ElectLeadersRequest;
@@ -503,6 +511,8 @@ macro_rules! for_each_message {
                     AlterSecurityResponse
                     AlterShareGroupOffsetsRequest
                     AlterShareGroupOffsetsResponse
+                    AlterTrashRequest
+                    AlterTrashResponse
                     AlterUserScramCredentialsRequest
                     AlterUserScramCredentialsResponse
                     ApiVersionsRequest
@@ -579,6 +589,8 @@ macro_rules! for_each_message {
                     DescribeTopicPartitionsResponse
                     DescribeTransactionsRequest
                     DescribeTransactionsResponse
+                    DescribeTrashRequest
+                    DescribeTrashResponse
                     DescribeUserScramCredentialsRequest
                     DescribeUserScramCredentialsResponse
                     ElectLeadersRequest

@@ -278,9 +278,13 @@ impl Draft {
         if log.is_compacted {
             self.manifest.bytes() > 2 * log.bytes + SLACK_BYTES
         } else {
-            log.removal > self.manifest.removal.max(log.start)
-                && !BrokenVariant::CompactedChunksTiered.is_active()
+            self.has_removed_records(log) && !BrokenVariant::CompactedChunksTiered.is_active()
         }
+    }
+
+    /// Whether compaction has gone on since the first chunk was read from the log.
+    pub(crate) fn has_removed_records(&self, log: &LogView) -> bool {
+        log.removal > self.manifest.removal.max(log.start)
     }
 
     /// Whether it is certain that the chunks contain no record that compaction has removed from the log.

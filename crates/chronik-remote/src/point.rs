@@ -8,7 +8,8 @@ mod groups;
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
-use chronik_types::{CollectBTree, NodeId, PartitionId, Timestamp, TopicId};
+use chronik_controller::MetadataImage;
+use chronik_types::{CollectBTree, NodeId, Offset, PartitionId, Timestamp, TopicId};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -88,6 +89,8 @@ pub struct PartitionPoint {
 /// A cluster's backup, as of its newest catalog or of a time.
 #[derive(Debug)]
 pub struct Backup {
+    /// The catalog's metadata, decoded when it is first needed.
+    image: std::sync::OnceLock<MetadataImage>,
     /// The access to the backup's objects.
     pub archive: Archive,
     /// The backup's topics and metadata image.
@@ -141,6 +144,7 @@ impl Backup {
             catalog: Catalog::default(),
             written: Timestamp::default(),
             catalogs: Vec::new(),
+            image: std::sync::OnceLock::new(),
             damaged_indexes: Vec::new(),
             damaged_catalogs: Vec::new(),
             indexes: BTreeMap::new(),
@@ -378,6 +382,16 @@ impl Backup {
         Ok(())
     }
 
+    /// The end of a partition's records that were in the trash. The backup has them for an undo, and does not restore
+    /// them.
+    fn trimmed_end(&self, partition_key: PartitionKey) -> Offset {
+        let decode = || MetadataImage::decode(&self.catalog.image).unwrap_or_default();
+        let kept = self.image.get_or_init(decode).kept_records(partition_key.0);
+        let earlier = kept.filter(|(entry, _)| self.at.is_none_or(|at| entry.author.at <= at));
+        let ends = earlier.filter_map(|(_, kept)| Some(kept.ranges.get(&partition_key)?.to));
+        ends.max().unwrap_or_default()
+    }
+
     /// Reads the chosen manifest of a partition.
     pub async fn partition(
         &self,
@@ -422,6 +436,11 @@ impl Backup {
                 .filter(|named| named.0 == newest)
                 .map(|named| named.1);
             manifest.covered = times.fold(manifest.covered, Timestamp::max);
+        }
+        // After a data loss, other records may have the offsets of the trimmed ones.
+        if earlier.is_empty() {
+            let trimmed = self.trimmed_end(partition_key).min(manifest.end());
+            manifest.log_start = manifest.log_start.max(trimmed);
         }
         Ok(PartitionPoint {
             is_known,

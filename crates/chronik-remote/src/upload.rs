@@ -175,6 +175,8 @@ pub struct Upload {
     must_publish: bool,
     /// Whether a round has begun, so that chunks may be merged or replaced after that round's manifest.
     may_tidy: bool,
+    /// The day since 1970 on which this leader last began to upload the log anew.
+    erased_on: Option<i64>,
     /// Whether small chunks may be merged or replaced after the next manifest. It is set at the start of each backup
     /// round.
     damaged: Option<Entry>,
@@ -231,6 +233,7 @@ impl Upload {
             may_publish_part: false,
             must_publish: false,
             may_tidy: false,
+            erased_on: None,
             damaged: None,
             is_outdated: false,
             first_page: None,

@@ -61,6 +61,7 @@ mod share;
 mod steering;
 mod throttle_time;
 mod transactions;
+mod trash;
 mod unregister_broker;
 mod unregister_controller;
 mod update_features;
@@ -191,6 +192,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<diagnostics::AlterAlerts>(),
     Api::of::<security::alter_security::AlterSecurity>(),
     Api::of::<security::record_copied_acls::RecordCopiedAcls>(),
+    Api::of::<trash::DescribeTrash>(),
+    Api::of::<trash::AlterTrash>(),
 ];
 
 /// One API: its versions and its handler.

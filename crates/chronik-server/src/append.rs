@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use chronik_log::{AppendError, VerificationGuard};
+use chronik_log::{AppendError, PartitionLog, VerificationGuard};
 use chronik_variants::BrokenVariant;
 
 use crate::broker::Broker;
 use crate::broker::refused_batches::{IN_FLIGHT_MAX, RETRY_FROM_OLDEST, SequencedBatch};
 use crate::registry::{Registry, ValidatedTopic};
-use crate::replica::partition::{Append, ProduceError};
+use crate::replica::partition::{Append, Leadership, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected, Validated};
 use crate::resources::disk_space::ReserveUse;
 
@@ -72,38 +72,43 @@ pub(crate) async fn append_batch(
         .is_some_and(|(batch, at)| {
             instant.since(*at) < IN_FLIGHT_MAX && !partition.has_producer(batch.producer_id())
         });
-    let append = partition
-        .append(request.acks, |log, leadership| {
-            let offsets = log.offsets();
-            let is_empty = offsets.log_end.get() == 0;
-            if is_empty || (is_first && offsets.log_start.get() == 0) {
-                sequenced.map_or(Ok(()), |batch| batch.check_first())?;
-            }
-            if let Some(batch) = sequenced.filter(|_| leadership.epoch.get() > 0)
-                && let Some(gap) = batch.gap()
-                && !log.has_producer(batch.producer_id())
-                && !node.refusals.batches.is_oldest(&batch)
-                && !BrokenVariant::FirstBatchOvertaken.is_active()
-            {
-                earlier_error = Some(RETRY_FROM_OLDEST);
-                return Err(gap);
-            }
-            if is_empty {
-                partition.first_written.get_or_init(|| instant);
-            }
-            let append = chronik_log::AppendAsLeader {
-                now,
-                leader_epoch: leadership.epoch,
-                batch,
-            };
-            log.append_verified(append, guard)
-        })
-        .map_err(|error| match (error, earlier_error) {
-            (ProduceError::Log(AppendError::OutOfOrderSequence { .. }), Some(code)) => {
-                Rejected::EarlierBatchRefused(code)
-            }
-            (error, _) => Rejected::Produce(error),
-        })?;
+    let write = |log: &Arc<PartitionLog>, leadership: Leadership| {
+        let offsets = log.offsets();
+        let is_empty = offsets.log_end.get() == 0;
+        if is_empty || (is_first && offsets.log_start.get() == 0) {
+            sequenced.map_or(Ok(()), |batch| batch.check_first())?;
+        }
+        if let Some(batch) = sequenced.filter(|_| leadership.epoch.get() > 0)
+            && let Some(gap) = batch.gap()
+            && !log.has_producer(batch.producer_id())
+            && !node.refusals.batches.is_oldest(&batch)
+            && !BrokenVariant::FirstBatchOvertaken.is_active()
+        {
+            earlier_error = Some(RETRY_FROM_OLDEST);
+            return Err(gap);
+        }
+        if is_empty {
+            partition.first_written.get_or_init(|| instant);
+        }
+        let append = chronik_log::AppendAsLeader {
+            now,
+            leader_epoch: leadership.epoch,
+            batch,
+        };
+        log.append_verified(append, guard)
+    };
+    let is_open = |batch: SequencedBatch| partition.has_open_transaction(batch.producer_id());
+    let append = if rules.trash.is_closed && sequenced.is_some_and(is_open) {
+        partition.append_to_open_transaction(request.acks, write)
+    } else {
+        partition.append(request.acks, write)
+    };
+    let append = append.map_err(|error| match (error, earlier_error) {
+        (ProduceError::Log(AppendError::OutOfOrderSequence { .. }), Some(code)) => {
+            Rejected::EarlierBatchRefused(code)
+        }
+        (error, _) => Rejected::Produce(error),
+    })?;
     node.metrics.produced(append.appended.bytes);
     if has_grown {
         // Validation rebuilt the batch and made it larger, so the journal got more bytes than the request had. Wait for

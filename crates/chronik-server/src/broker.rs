@@ -20,6 +20,7 @@ pub(crate) mod refused_batches;
 pub(crate) mod survey;
 pub(crate) mod tls_reports;
 mod transactions;
+pub(crate) mod trash;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -153,12 +153,25 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         partition: PartitionId,
         read_state: impl FnOnce(&S) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
+        let shard = self.lock_read().get(&partition).cloned();
+        if shard.is_some_and(|shard| shard.loaded.borrow().is_none()) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        self.read_loaded(partition, read_state).await
+    }
+
+    /// Like [`Self::read_state`], but waits for a shard that is loading, as a request does.
+    async fn read_loaded<T: Send + 'static>(
+        &self,
+        partition: PartitionId,
+        read_state: impl FnOnce(&S) -> T + Send + 'static,
+    ) -> Result<T, ErrorCode> {
         let (reply, response) = oneshot::channel();
         let read_state = move |shard: &S| {
             // The caller may have stopped waiting.
             let _ = reply.send(read_state(shard));
         };
-        self.send_now(partition, Command::Inspect(Box::new(read_state)))
+        self.send(partition, Command::Inspect(Box::new(read_state)))
             .await?;
         response.await.map_err(|_| ErrorCode::NotCoordinator)
     }
@@ -191,17 +204,6 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         sent.map_err(|_| ErrorCode::NotCoordinator)
     }
 
-    /// Like [`Self::send`], but fails at once if the shard is loading.
-    async fn send_now(&self, partition: PartitionId, command: Command<S>) -> Result<(), ErrorCode> {
-        let shard = self.lock_read().get(&partition).cloned();
-        let shard = shard.ok_or(ErrorCode::NotCoordinator)?;
-        if shard.loaded.borrow().is_none() {
-            return Err(ErrorCode::CoordinatorLoadInProgress);
-        }
-        let sent = shard.commands.send(command).await;
-        sent.map_err(|_| ErrorCode::NotCoordinator)
-    }
-
     fn lock_read(&self) -> RwLockReadGuard<'_, BTreeMap<PartitionId, Arc<Shard<S>>>> {
         self.shards.read()
     }
@@ -213,10 +215,15 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
     /// Applies a metadata delta after the replica manager has applied it. Called in the order of the metadata log.
     fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         let mut deleted: Vec<(Str, TopicId)> = Vec::new();
+        let mut renamed = Vec::new();
         for (id, change) in &delta.topics {
             if change.name.as_str() != S::TOPIC {
+                let name = Str::from(change.name.as_str());
+                if let Some(former) = change.former_name.as_ref().filter(|it| **it != change.name) {
+                    renamed.push((former.as_str().into(), *id, name.clone()));
+                }
                 if change.deleted {
-                    deleted.push((change.name.as_str().into(), *id));
+                    deleted.push((name, *id));
                 }
                 continue;
             }
@@ -227,6 +234,9 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             for partition in &change.partitions {
                 self.apply_partition(image, *id, *partition);
             }
+        }
+        if !renamed.is_empty() {
+            self.notify(|| Command::TopicsRenamed(renamed.clone()));
         }
         if !deleted.is_empty() {
             self.notify(|| Command::TopicsDeleted(deleted.clone()));

@@ -16,9 +16,7 @@ mod watcher;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::{
-    Client, ClientError, ClientOptions, ConnectionOptions, address_of, node_transport,
-};
+use chronik_client::{Client, ClientError};
 use chronik_findings::disk::Forecast;
 use chronik_findings::groups::GroupEvaluator;
 use chronik_findings::ledger::{AlertStatus, Ledger};
@@ -65,6 +63,8 @@ struct State {
     findings: Vec<Finding>,
     ledger: Ledger,
     is_watcher: bool,
+    /// Whether this node has updated its ledger while it reached no other node.
+    was_isolated: bool,
 }
 
 impl Diagnostics {
@@ -143,6 +143,14 @@ impl Diagnostics {
         // A finding about a topic ends when the topic is deleted. `topic_missing` ends when it is created.
         let is_wanted = |finding: &Finding| match (&finding.subject, group) {
             (Subject::Group(name), Some(group)) => name == group,
+            (Subject::Topic(name), None) if finding.is(code::TOPIC_DELETED) => {
+                chronik_types::TopicName::new(name)
+                    .is_ok_and(|name| image.trashed_topics(&name).next().is_some())
+            }
+            // An undo has replaced the topic that a client had created.
+            (Subject::Topic(name), None) if finding.is(code::TOPIC_RECREATED) => image
+                .topic(name)
+                .is_some_and(|topic| image.restored_epoch(&topic.name).is_none()),
             (Subject::Topic(name), None) => {
                 image.topic(name).is_some() != finding.is(code::TOPIC_MISSING)
             }
@@ -271,18 +279,6 @@ impl Diagnostics {
     /// Connects an internal client. Each round gets a new client, so that no request waits behind a request that timed
     /// out.
     async fn connect(&self, access: &Arc<dyn NodeAccess>) -> Result<Client, ClientError> {
-        let sender = Arc::clone(access);
-        let options = ClientOptions {
-            connection: ConnectionOptions {
-                client_id: "chronik-findings".to_owned(),
-                request_timeout: Duration::from_secs(8),
-                transport: Some(node_transport(move |to, request| sender.send(to, request))),
-                ..ConnectionOptions::default()
-            },
-            patience: Duration::from_secs(2),
-            clock: self.node.env.clock.clone(),
-            ..ClientOptions::default()
-        };
-        Client::connect_with(&[address_of(access.id())], options).await
+        crate::tables::connect_client(access, "chronik-findings", &self.node.env.clock).await
     }
 }

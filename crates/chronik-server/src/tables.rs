@@ -14,7 +14,12 @@ pub(crate) use positions::Deletions;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use chronik_client::{
+    Client, ClientError, ClientOptions, ConnectionOptions, address_of, node_transport,
+};
 use chronik_controller::MetadataImage;
 use chronik_controller::table::TableSettings;
 use chronik_io::task::BoxFuture;
@@ -87,6 +92,27 @@ pub trait NodeAccess: Send + Sync {
 
     /// Sends a request to the built-in schema registry.
     fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse>;
+}
+
+/// Connects a Kafka client that sends its requests through `access`.
+pub(crate) async fn connect_client(
+    access: &Arc<dyn NodeAccess>,
+    client_id: &str,
+    clock: &chronik_io::Clock,
+) -> Result<Client, ClientError> {
+    let sender = Arc::clone(access);
+    let options = ClientOptions {
+        connection: ConnectionOptions {
+            client_id: client_id.to_owned(),
+            request_timeout: Duration::from_secs(8),
+            transport: Some(node_transport(move |to, request| sender.send(to, request))),
+            ..ConnectionOptions::default()
+        },
+        patience: Duration::from_secs(2),
+        clock: clock.clone(),
+        ..ClientOptions::default()
+    };
+    Client::connect_with(&[address_of(access.id())], options).await
 }
 
 /// An authenticated user of the catalog.

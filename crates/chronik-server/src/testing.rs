@@ -61,6 +61,7 @@ pub(crate) fn rules() -> ProduceConfig {
     ProduceConfig {
         min_isr: MinIsr(1),
         is_importing: false,
+        trash: chronik_controller::TrashRules::default(),
         kept_until: None,
         recovered_end: None,
         backup_wait_max: None,

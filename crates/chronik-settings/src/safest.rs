@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_controller::ConfigResource;
 use chronik_controller::topic_config::list;
-use chronik_types::NodeId;
+use chronik_types::{ChronikVersion, NodeId};
 
 use crate::broker::{BrokerSettings, Effective, Origin};
 use crate::node_config::NodeConfig;
@@ -23,9 +23,13 @@ enum Safer {
     False,
 }
 
-const DELETING: [(&str, Safer); 9] = [
+const TRASH: &str = "chronik.trash.ms";
+
+const DELETING: [(&str, Safer); 11] = [
+    ("chronik.log.disk.full.retention.ms", Safer::Greater),
     ("chronik.remote.restore.window.ms", Safer::Greater),
     ("chronik.table.wait.max.ms", Safer::Greater),
+    (TRASH, Safer::Greater),
     ("delete.topic.enable", Safer::False),
     ("log.cleaner.delete.retention.ms", Safer::Greater),
     ("log.cleaner.min.compaction.lag.ms", Safer::Greater),
@@ -114,6 +118,13 @@ impl<'a> BrokerSettings<'a> {
     /// `delete.topic.enable`
     pub fn may_delete_topics(self) -> bool {
         self.config.delete_topic && self.overruling("delete.topic.enable").is_none()
+    }
+
+    /// `chronik.trash.ms`, or `None` if the cluster keeps nothing.
+    pub fn trash_time(self) -> Option<Duration> {
+        let millis = self.value(TRASH)?.value.trim().parse().ok()?;
+        let is_on = millis > 0 && self.image.has_level(ChronikVersion::SafeDefaults);
+        is_on.then(|| Duration::from_millis(millis))
     }
 
     /// `chronik.table.wait.max.ms`

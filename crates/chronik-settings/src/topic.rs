@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use chronik_controller::registry_topic::is_true;
 use chronik_controller::schema_validation::{self as schemas, SubjectStrategy};
-use chronik_controller::topic_config::{INTERNAL_SEGMENT_BYTES, list, topic_config};
-use chronik_controller::{ConfigResource, MetadataImage, TopicImage, tiering};
+use chronik_controller::topic_config::{
+    FULL_DISK_RETENTION, INTERNAL_SEGMENT_BYTES, list, topic_config,
+};
+use chronik_controller::{ConfigResource, MetadataImage, TopicImage, TrashRules, tiering};
 use chronik_log::{LocalRetention, LogConfig, TimestampType};
 use chronik_protocol::{Codec, Compression};
 use chronik_replication::MinIsr;
@@ -24,6 +26,8 @@ pub struct ProduceConfig {
     pub min_isr: MinIsr,
     /// Whether the topic accepts only imported batches, and no ordinary writes.
     pub is_importing: bool,
+    /// See [`MetadataImage::trash_rules`].
+    pub trash: TrashRules,
     /// See [`MetadataImage::kept_until`].
     pub kept_until: Option<Timestamp>,
     /// See [`MetadataImage::recovered_end`].
@@ -51,6 +55,27 @@ pub struct ProduceConfig {
     pub schemas: SchemaRules,
     /// `confluent.schema.validation.context.name`; `None` is the default context.
     pub schema_context: Option<Arc<str>>,
+}
+
+/// The limits beyond which a partition's oldest records are deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Retention {
+    /// `retention.ms`
+    pub ms: Option<u64>,
+    /// `retention.bytes`
+    pub bytes: Option<u64>,
+}
+
+impl Retention {
+    /// The limits that keep all records which either of the two keeps.
+    #[must_use]
+    pub fn or_longer(self, other: Self) -> Self {
+        let greater = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
+        Self {
+            ms: greater(self.ms, other.ms),
+            bytes: greater(self.bytes, other.bytes),
+        }
+    }
 }
 
 /// The settings of tiered storage.
@@ -161,6 +186,13 @@ impl Reader<'_> {
         list(self.text("cleanup.policy")).any(|item| item == policy) && is_allowed()
     }
 
+    fn retention(&self) -> Retention {
+        Retention {
+            ms: self.limit("retention.ms"),
+            bytes: self.limit("retention.bytes"),
+        }
+    }
+
     fn tiering(&self) -> Option<Tiering> {
         let limit = |local, total| match self.number(local, -2) {
             -2 => self.limit(total),
@@ -215,23 +247,31 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
         topic,
     };
     let default = LogConfig::default();
+    let id = image.topic(topic.as_str()).map(|topic| topic.id);
+    let is_merged_away = id.is_some_and(|id| image.is_merged_away(id));
     // Retention does not apply to an importing topic, which follows its source's log start offset instead.
-    let retention = |name| read.limit(name).filter(|_| !image.is_importing(topic));
+    let applies = !image.is_importing(topic) && !is_merged_away;
+    // While a change of the retention can be undone, the log keeps what the former settings kept.
+    let former = id.into_iter().flat_map(|id| image.with_former_settings(id));
+    let kept = former.fold(read.retention(), |kept, (_, former)| {
+        kept.or_longer(retention(&former, config, topic))
+    });
     LogConfig {
         segment_bytes: read.segment_bytes(),
         segment_ms: read.size("segment.ms", default.segment_ms),
         segment_jitter_ms: read.size("segment.jitter.ms", default.segment_jitter_ms),
         segment_index_bytes: read.size("segment.index.bytes", default.segment_index_bytes),
         index_interval_bytes: read.size("index.interval.bytes", default.index_interval_bytes),
-        retention_ms: retention("retention.ms"),
-        retention_bytes: retention("retention.bytes"),
+        retention_ms: kept.ms.filter(|_| applies),
+        retention_bytes: kept.bytes.filter(|_| applies),
+        restored_epoch: image.restored_epoch(topic),
         timestamp_type: if read.log_append_time() {
             TimestampType::LogAppendTime
         } else {
             TimestampType::CreateTime
         },
         cleanup_delete: read.has_policy("delete"),
-        cleanup_compact: read.has_policy("compact"),
+        cleanup_compact: read.has_policy("compact") && !is_merged_away,
         min_cleanable_dirty_millionths: millionths(read.text("min.cleanable.dirty.ratio"))
             .unwrap_or(default.min_cleanable_dirty_millionths),
         min_compaction_lag_ms: read.size("min.compaction.lag.ms", default.min_compaction_lag_ms),
@@ -262,15 +302,41 @@ fn millionths(text: &str) -> Option<u32> {
         .then(|| (ratio * 1_000_000.0).round() as u32)
 }
 
-/// How long the topic keeps its records, in milliseconds, or `None` if they do not expire by age.
-pub fn retention_ms(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> Option<u64> {
+/// The limits that the topic's settings give. There are none unless `cleanup.policy` has `delete`.
+pub fn retention(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> Retention {
     let read = Reader {
         image,
         config,
         topic,
     };
-    read.limit("retention.ms")
-        .filter(|_| read.has_policy("delete"))
+    let limits = read.has_policy("delete").then(|| read.retention());
+    limits.unwrap_or_default()
+}
+
+/// The age from which a topic's records give way on a disk that is nearly full, or `None` if they never do. A tiered
+/// topic evicts records instead.
+pub fn full_disk_retention_ms(
+    image: &MetadataImage,
+    config: &NodeConfig,
+    topic: &TopicImage,
+) -> Option<u64> {
+    let read = Reader {
+        image,
+        config,
+        topic: &topic.name,
+    };
+    read.limit(FULL_DISK_RETENTION).filter(|_| {
+        let is_busy = image.is_importing(&topic.name) || image.merge_of(topic.id).is_some();
+        read.has_policy("delete")
+            && !topic.name.is_internal()
+            && !image.has_tiering(&topic.name)
+            && !is_busy
+    })
+}
+
+/// How long the topic keeps its records, in milliseconds, or `None` if they do not expire by age.
+pub fn retention_ms(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> Option<u64> {
+    retention(image, config, topic).ms
 }
 
 /// The greatest age of a record that retention has not deleted, in milliseconds. It exceeds the retention, because a
@@ -314,6 +380,7 @@ pub fn produce_rules(
     ProduceConfig {
         min_isr: MinIsr(min_isr),
         is_importing: image.is_importing(&topic.name),
+        trash: image.trash_rules(topic.id, partition),
         kept_until: image.kept_until(&topic.name),
         recovered_end: image.recovered_end(&topic.name, partition),
         backup_wait_max: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
@@ -400,6 +467,7 @@ mod tests {
             ("delete.retention.ms", "11"),
         ]);
         let expected = LogConfig {
+            restored_epoch: None,
             segment_bytes: 1,
             segment_ms: 2,
             segment_jitter_ms: 3,

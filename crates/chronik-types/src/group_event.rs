@@ -41,3 +41,6 @@ pub fn is_departure(text: &str) -> bool {
         .iter()
         .any(|words| text.starts_with(words))
 }
+
+/// The reason with which an undo removes the members of a group. With it, LeaveGroup also works for a Streams group.
+pub const OFFSETS_RESTORED: &str = "its offsets are restored";

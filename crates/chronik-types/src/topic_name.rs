@@ -78,6 +78,13 @@ impl TopicName {
         &self.0
     }
 
+    /// This name with a suffix of up to 40 legal characters. A name of more than 200 characters is cut to that length.
+    #[must_use]
+    pub fn with_suffix(&self, suffix: &str) -> Self {
+        let kept = &self.0[..self.0.len().min(200)];
+        Self::new(&format!("{kept}{suffix}")).expect("the suffix is short and legal")
+    }
+
     /// The key for detecting name collisions. Metric names treat `.` and `_` as the same, so two names that differ only
     /// in those characters collide.
     pub fn collision_key(&self) -> String {

@@ -51,6 +51,8 @@ pub enum BrokenVariant {
     OwnRetentionDecides,
     /// A node applies its own security settings, whatever the cluster requires.
     OwnSecurityDecides,
+    /// An undo moves a group past the records that it had not read before the deletion.
+    MergeSkipsUnread,
     /// A record's age counts from its timestamp, even if it arrived later.
     ArrivalIgnored,
     /// An EndTxn of the first protocol is served although its client has repeated it on a newer connection.

@@ -71,7 +71,7 @@ const CRATES: &[Layers] = &[
     Layers {
         sources: "crates/chronik-controller/src/",
         levels: &[
-            "acl config_def credentials durability error history intent quorum_recovery random",
+            "acl config_def credentials durability error history intent quorum_recovery random trash",
             "operation quota",
             "record broker_config",
             "election entry group_config reassignment",

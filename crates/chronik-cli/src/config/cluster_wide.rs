@@ -226,9 +226,9 @@ pub(crate) async fn dry_run(
         .validate_configs(target, changes)
         .await
         .map_err(cluster::explain)?;
-    let (lines, _) = guard::preview_settings(client, target, changes).await;
+    let counted = guard::preview_settings(client, target, changes).await;
     let json = json!({ "target": target.to_string(), "changed": [], "dry_run": true });
-    let verdict = if lines.is_empty() {
+    let verdict = if counted.lines.is_empty() {
         "; the change would delete nothing now"
     } else {
         ""
@@ -238,7 +238,7 @@ pub(crate) async fn dry_run(
         args,
         json,
         &text,
-        &[remarks(scope(target), changes), guard::warnings(&lines)].concat(),
+        &[remarks(scope(target), changes), counted.warnings()].concat(),
     )
 }
 

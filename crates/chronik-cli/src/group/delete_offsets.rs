@@ -13,6 +13,7 @@ use super::super::{Outcome, cluster};
 use super::{json_flag, name, parse_scope};
 use crate::args::{flag, option, value};
 use crate::failure;
+use crate::guard::{self, Loss};
 
 pub(super) fn command() -> Command {
     Command::new("delete-offsets")
@@ -32,6 +33,7 @@ pub(super) fn command() -> Command {
             .required(true),
         )
         .arg(flag("dry-run", "Show the offsets, and delete nothing"))
+        .arg(crate::confirm::yes_flag())
         .arg(json_flag())
         .arg(cluster::bootstrap())
 }
@@ -61,6 +63,14 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     }
     let is_dry_run = args.get_flag("dry-run");
     if !is_dry_run {
+        let effect = format!("this deletes the offsets of group {group} for {scope}");
+        let undo = chronik_deletions::Undo::of_offsets(&client).await;
+        guard::before_loss(
+            args,
+            &[effect],
+            (Loss::Intended, Some(&undo)),
+            "delete them",
+        )?;
         let ids: Vec<_> = offsets.keys().map(|(_, id)| *id).collect();
         let deleted = if is_shared {
             client.delete_share_group_offsets(&group, &topic).await
@@ -77,6 +87,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             )),
             _ => cluster::explain(error),
         })?;
+        guard::note_undo(args, &undo, "group", &group);
     }
     let rows = offsets.iter().map(|((topic, id), offset)| {
         json!({ "topic": topic, "partition": id.get(), "offset": offset.get() })

@@ -152,6 +152,17 @@ async fn finish(args: &ArgMatches, client: &Client, group: &str, plan: &ResetPla
     if args.get_flag("execute") {
         execute(client, group, plan).await?;
     }
+    let is_moved = |planned: &chronik_client::PlannedOffset| {
+        planned.committed.is_some_and(|it| it != planned.offset)
+    };
+    if plan.offsets.values().any(is_moved) {
+        let undo = chronik_deletions::Undo::of_offsets(client).await;
+        if args.get_flag("execute") && undo.is_possible {
+            crate::guard::note_undo(args, &undo, "group", group);
+        } else {
+            note(&undo.text);
+        }
+    }
     if args.get_flag("export") {
         return offsets_file::print(plan);
     }

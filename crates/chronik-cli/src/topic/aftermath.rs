@@ -7,6 +7,7 @@ use std::time::Duration;
 use chronik_client::{Client, ConfigTarget};
 use chronik_controller::backup;
 use chronik_controller::registry_topic::is_true;
+use chronik_deletions::Undo;
 use chronik_types::words::{counted, shell_word, some_of};
 use clap::ArgMatches;
 use tokio::time::{sleep, timeout};
@@ -69,12 +70,21 @@ impl Aftermath {
         known
     }
 
-    pub(super) async fn report(&self, args: &ArgMatches, client: &Client, deleted: &[&str]) {
+    pub(super) async fn report(
+        &self,
+        args: &ArgMatches,
+        client: &Client,
+        deleted: &[&str],
+        undo: Option<&Undo>,
+    ) {
         let restorable = deleted
             .iter()
             .filter(|name| self.in_backup.contains(**name));
         let restorable: Vec<_> = restorable.map(shell_word).collect();
-        if !restorable.is_empty() {
+        if let Some(undo) = undo {
+            let shown = deleted.iter().take(TOPICS_MAX);
+            shown.for_each(|name| crate::guard::note_undo(args, undo, "topic", name));
+        } else if !restorable.is_empty() {
             let names = restorable.join(" ");
             let options = repeated_options::of_connection(args);
             note(&format!(

@@ -2,7 +2,9 @@
 //!
 //! The new log start offset of every partition is validated before the first partition is trimmed.
 
+use chronik_client::trash::{TrashEntry, TrashKind};
 use chronik_client::{Client, PlannedTrim, TrimTarget};
+use chronik_deletions::Undo;
 use chronik_io::Clock;
 use chronik_types::{Offset, Timestamp};
 use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
@@ -14,13 +16,14 @@ use super::super::timestamps::parse_time_option;
 use super::super::{Failure, Outcome, partitions};
 use crate::args::{flag, option};
 use crate::confirm::yes_flag;
+use crate::guard::Loss;
 use crate::{failure, guard, usage};
 
 pub(super) fn command() -> Command {
     let command = Command::new("trim")
         .about("Delete the records of a topic before an offset or a time")
         .after_help(
-            "Only a backup can restore the records. Examples:\n  \
+            "`chronik undo topic NAME` brings the records back for a day. Examples:\n  \
              chronik topic trim orders --before -7d --dry-run\n  \
              chronik topic trim orders --partition 2 --offset 1500",
         )
@@ -38,6 +41,7 @@ pub(super) fn command() -> Command {
             flag("all", "Delete all records; the topic and its offsets continue"),
             partitions::option("Trim only these partitions; repeatable"),
             flag("dry-run", "Show the new start offsets, and delete nothing"),
+            super::permanently_flag(),
             super::backup::wait_option(),
             yes_flag(),
         ])
@@ -93,14 +97,30 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     let is_dry_run = args.get_flag("dry-run");
     let due = trims.iter().filter(|t| !is_dry_run && t.to > t.from);
     let due: Vec<_> = due.map(|trim| (trim.partition, trim.to)).collect();
+    let undo = if topic.ends_with("-repartition") {
+        Undo::impossible("the trash keeps no records of a repartition topic")
+    } else {
+        super::undo_unless_permanent(args, Undo::of_records(&client).await)
+    };
     if !due.is_empty() {
-        guard::warn_or_ask(args, &warnings, "delete them")?;
+        guard::before_loss(
+            args,
+            &warnings,
+            (Loss::Intended, Some(&undo)),
+            "delete them",
+        )?;
         super::backup::await_upload(args, &client, std::slice::from_ref(&topic)).await;
     }
     let starts = client
         .trim(&topic, &due)
         .await
         .map_err(|failed| failure(failed.describe(&topic, &cluster::words(&failed.error))))?;
+    if !due.is_empty() && args.get_flag("permanently") {
+        let is_trim = |it: &TrashEntry| it.kind == TrashKind::Trim && it.name == topic;
+        crate::undo::purge_matching(&client, is_trim).await?;
+    } else if !due.is_empty() {
+        guard::note_undo(args, &undo, "topic", &topic);
+    }
     for trim in &mut trims {
         trim.to = starts.get(&trim.partition).copied().unwrap_or(trim.to);
     }
@@ -128,7 +148,11 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     let header = ["PARTITION", "PREVIOUS START", "NEW START", "END"];
     let mut text = table(&header, &[0, 1, 2, 3], rows);
     if is_dry_run {
-        warnings.iter().for_each(|line| output::note(line));
+        let undo = Some(&undo.text).filter(|_| !warnings.is_empty());
+        warnings
+            .iter()
+            .chain(undo)
+            .for_each(|line| output::note(line));
         text += "\ndry run: nothing was deleted";
     }
     output::result(args, &json, &text)

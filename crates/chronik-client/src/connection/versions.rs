@@ -33,7 +33,10 @@ impl Ranges {
                 ApiKey::ImportBatches => ChronikVersion::Import,
                 ApiKey::FlushBackup | ApiKey::ImportTransactions => ChronikVersion::CutOver,
                 ApiKey::DescribeDiagnostics | ApiKey::AlterAlerts => ChronikVersion::Findings,
-                ApiKey::AlterSecurity | ApiKey::RecordCopiedAcls => ChronikVersion::SafeDefaults,
+                ApiKey::AlterSecurity
+                | ApiKey::RecordCopiedAcls
+                | ApiKey::DescribeTrash
+                | ApiKey::AlterTrash => ChronikVersion::SafeDefaults,
                 ApiKey::RecordAppliedFiles => ChronikVersion::AppliedFiles,
                 ApiKey::SalvageLogs => ChronikVersion::Histories,
                 ApiKey::DescribeTables => ChronikVersion::Tables,

@@ -31,8 +31,12 @@ impl<'a> Capacity<'a> {
             *totals.entry(*node).or_insert_with(earlier) += 1;
         }
         for (node, added) in &totals {
-            let total = self.image.replica_count(*node) + added;
+            let mut total = self.image.replica_count(*node) + added;
             let limit = self.limit;
+            if total > limit {
+                // The trash gives way.
+                total -= self.image.trashed_replica_count(*node);
+            }
             if total > limit {
                 return Err(ApiError::new(
                     ErrorCode::PolicyViolation,

@@ -16,6 +16,7 @@ use crate::group_config::{
     validate_client_metrics, validate_group,
 };
 use crate::image::{Capability, MetadataImage};
+use crate::random::Random;
 use crate::record::{ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
 use crate::topic_config::{ConfigType, list, topic_config, validate_topic};
@@ -37,6 +38,7 @@ pub(super) fn alter(
     settings: &ControllerSettings,
     image: &MetadataImage,
     request: &IncrementalAlterConfigs,
+    random: &mut dyn Random,
     records: &mut Vec<MetadataRecord>,
 ) -> Vec<(ConfigResource, ItemResult<()>)> {
     let mut counts: BTreeMap<&ConfigResource, usize> = BTreeMap::new();
@@ -63,7 +65,10 @@ pub(super) fn alter(
                         "Excessively large number of configurations per request.",
                     ));
                 }
-                records.extend(made);
+                let former = request.author.as_ref().and_then(|author| {
+                    super::trash::former_retention(image, (random.uuid(), author), resource, &made)
+                });
+                records.extend(made.into_iter().chain(former));
                 Ok(())
             })
         };
@@ -102,6 +107,7 @@ fn alter_one(
     // No client sees these marks, so no change of the configurations removes them.
     before.remove(crate::growth::MARK);
     before.remove(crate::deleted_topics::MARK);
+    before.remove(crate::image::RESTORED);
     let mut after = if alteration.replace {
         BTreeMap::new()
     } else {
@@ -277,7 +283,7 @@ fn null_values(names: &[&str]) -> ApiError {
 }
 
 fn check_topic(image: &MetadataImage, name: &TopicName) -> ItemResult<()> {
-    if image.topic(name.as_str()).is_some() {
+    if image.live_topic(name.as_str()).is_some() {
         Ok(())
     } else {
         Err(ApiError::new(
@@ -387,6 +393,10 @@ pub(super) fn check_levels(
 ) -> ItemResult<()> {
     let gated = [
         (crate::backup::ENABLED, Capability::Backup),
+        (
+            crate::topic_config::FULL_DISK_RETENTION,
+            Capability::FullDiskRetention,
+        ),
         (crate::topic_import::RECOVERED, Capability::Recovery),
         (
             crate::topic_config::INTERNAL_SEGMENT_BYTES,

@@ -59,8 +59,9 @@ fn create_one(
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<()> {
     let topic = image
-        .topic(&request.name)
+        .live_topic(&request.name)
         .ok_or_else(|| ApiError::bare(ErrorCode::UnknownTopicOrPartition))?;
+    super::trash::check_not_merging(image, topic)?;
     let present = topic.partition_count();
     let wanted = usize::try_from(request.count).unwrap_or(0);
     if wanted == present {

@@ -263,7 +263,10 @@ impl World {
 
     /// Deletes topics. Returns one line per result, labelled by whether the topic was requested by name or by id.
     fn delete(&mut self, topics: Vec<TopicRef>) -> String {
-        let request = ControllerRequest::DeleteTopics(DeleteTopics { topics });
+        let request = ControllerRequest::DeleteTopics(DeleteTopics {
+            author: None,
+            topics,
+        });
         let ControllerResponse::DeleteTopics(results) = self.submit(request) else {
             panic!("a response of another kind")
         };
@@ -402,6 +405,7 @@ fn configs_are_set_deleted_appended_and_subtracted() {
     let mut alter = |name: &str, op: AlterConfigOp| {
         let response = world.submit(ControllerRequest::IncrementalAlterConfigs(
             IncrementalAlterConfigs {
+                author: None,
                 resources: vec![ConfigAlteration {
                     resource: resource.clone(),
                     ops: vec![(name.to_owned(), op)],
@@ -463,6 +467,7 @@ fn alter_all(
         (name.clone(), op)
     };
     let request = IncrementalAlterConfigs {
+        author: None,
         resources: vec![ConfigAlteration {
             resource: resource.clone(),
             ops: configs.iter().map(op).collect(),
@@ -608,7 +613,7 @@ proptest! {
                 2 => { world.status(id, WantedStatus::Fenced); }
                 3 => { world.create(vec![topic(&name, i32::from(n) + 1, -1)]); }
                 4 => {
-                    world.submit(ControllerRequest::DeleteTopics(DeleteTopics {
+                    world.submit(ControllerRequest::DeleteTopics(DeleteTopics { author: None,
                         topics: vec![TopicRef::Name(name)],
                     }));
                 }

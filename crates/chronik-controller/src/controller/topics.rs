@@ -476,13 +476,21 @@ pub(super) fn delete(
             if image.is_registry_topic(found) {
                 return Err(registry_topic::refusal("it cannot be deleted"));
             }
-            if records.len() >= MAX_RECORDS_PER_USER_REQUEST {
+            if deleted.len() >= MAX_RECORDS_PER_USER_REQUEST {
                 return Err(ApiError::new(
                     ErrorCode::PolicyViolation,
                     "Excessively large number of topics per request.",
                 ));
             }
-            records.push(MetadataRecord::TopicDeleted { id: found.id });
+            super::trash::check_not_merging(image, found)?;
+            match request
+                .author
+                .as_ref()
+                .filter(|_| !found.name.is_internal())
+            {
+                Some(author) => records.extend(super::trash::hide(found, author)),
+                None => records.extend(super::trash::destroy(image, found.id)),
+            }
             deleted.push(found);
             Ok(DeletedTopic {
                 id: found.id,
@@ -508,7 +516,7 @@ fn deletable<'a>(
     Some(match topic {
         TopicRef::Name(_) if is_duplicate => invalid("Duplicate topic name."),
         TopicRef::Id(_) if is_duplicate => invalid("Duplicate topic id."),
-        TopicRef::Name(name) => match image.topic(name) {
+        TopicRef::Name(name) => match image.live_topic(name) {
             None => Err(ApiError::new(
                 ErrorCode::UnknownTopicOrPartition,
                 "This server does not host this topic-partition.",
@@ -518,7 +526,7 @@ fn deletable<'a>(
             }
             Some(found) => Ok(found),
         },
-        TopicRef::Id(id) => match image.topic_by_id(*id) {
+        TopicRef::Id(id) => match image.topic_by_id(*id).filter(|_| !image.is_trashed(*id)) {
             None => Err(ApiError::new(
                 ErrorCode::UnknownTopicId,
                 "This server does not host this topic ID.",

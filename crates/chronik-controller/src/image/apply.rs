@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_types::{BrokerEpoch, LogIndex, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, LogIndex, PartitionId, TopicId, TopicName};
 
 use super::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
 use crate::entry::MetadataEntry;
@@ -167,6 +167,10 @@ impl MetadataImage {
             }
             MetadataRecord::TopicCreated { id, name } => self.replay_topic(*id, name, delta),
             MetadataRecord::TopicDeleted { id } => self.replay_deletion(*id, delta),
+            MetadataRecord::TopicRenamed { id, name } => self.replay_rename(*id, name, delta),
+            MetadataRecord::TrashChanged { id, entry } => {
+                self.replay_trash(*id, entry.as_deref(), delta);
+            }
             MetadataRecord::PartitionCreated {
                 topic,
                 partition,
@@ -253,16 +257,8 @@ impl MetadataImage {
         );
     }
 
-    fn replay_topic(
-        &mut self,
-        id: TopicId,
-        name: &chronik_types::TopicName,
-        delta: &mut MetadataDelta,
-    ) {
-        self.names.insert(name.clone(), id);
-        if has_collision_characters(name) {
-            self.collisions.insert(name.collision_key(), name.clone());
-        }
+    fn replay_topic(&mut self, id: TopicId, name: &TopicName, delta: &mut MetadataDelta) {
+        self.index_name(name, id);
         self.topics.insert(
             id,
             TopicImage {
@@ -275,11 +271,47 @@ impl MetadataImage {
             id,
             TopicDelta {
                 name: name.clone(),
+                former_name: None,
                 created: true,
                 deleted: false,
                 partitions: BTreeSet::new(),
             },
         );
+    }
+
+    pub(crate) fn index_name(&mut self, name: &TopicName, id: TopicId) {
+        self.names.insert(name.clone(), id);
+        if has_collision_characters(name) {
+            self.collisions.insert(name.collision_key(), name.clone());
+        }
+    }
+
+    fn free_name(&mut self, name: &TopicName, id: TopicId) {
+        if self.names.get(name) == Some(&id) {
+            self.names.remove(name);
+        }
+        let key = name.collision_key();
+        if self.collisions.get(&key) == Some(name) {
+            self.collisions.remove(&key);
+        }
+    }
+
+    fn replay_rename(&mut self, id: TopicId, name: &TopicName, delta: &mut MetadataDelta) {
+        let Some(topic) = self.topics.get_mut(&id) else {
+            return;
+        };
+        let former = std::mem::replace(&mut topic.name, name.clone());
+        self.free_name(&former, id);
+        self.index_name(name, id);
+        let [from, to] = [&former, name].map(|name| ConfigResource::Topic(name.clone()));
+        if let Some(configs) = self.configs.remove(&from) {
+            self.configs.insert(to.clone(), configs);
+        }
+        delta.configs.extend([from, to]);
+        let changed = delta.topics.entry(id);
+        let changed = changed.or_insert_with(|| TopicDelta::unchanged(name));
+        changed.name = name.clone();
+        changed.former_name.get_or_insert(former);
     }
 
     fn replay_deletion(&mut self, id: TopicId, delta: &mut MetadataDelta) {
@@ -290,20 +322,16 @@ impl MetadataImage {
             self.index_partition((id, partition), Some(state), None);
             delta.cluster |= self.moves.remove(&(id, partition)).is_some();
         }
-        if self.names.get(&topic.name) == Some(&id) {
-            self.names.remove(&topic.name);
-        }
-        let key = topic.name.collision_key();
-        if self.collisions.get(&key) == Some(&topic.name) {
-            self.collisions.remove(&key);
-        }
+        self.free_name(&topic.name, id);
         let resource = ConfigResource::Topic(topic.name.clone());
         if self.configs.remove(&resource).is_some() {
             delta.configs.insert(resource);
         }
+        let earlier = delta.topics.remove(&id);
         delta.topics.insert(
             id,
             TopicDelta {
+                former_name: earlier.and_then(|earlier| earlier.former_name),
                 name: topic.name,
                 created: false,
                 deleted: true,
@@ -336,18 +364,18 @@ impl MetadataImage {
         delta
             .topics
             .entry(id)
-            .or_insert_with(|| TopicDelta {
-                name: topic.name.clone(),
-                created: false,
-                deleted: false,
-                partitions: BTreeSet::new(),
-            })
+            .or_insert_with(|| TopicDelta::unchanged(&topic.name))
             .partitions
             .insert(partition);
         self.index_partition((id, partition), before.as_deref(), Some(registration));
     }
 
-    fn replay_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
+    pub(super) fn replay_config(
+        &mut self,
+        resource: &ConfigResource,
+        name: &str,
+        value: Option<&str>,
+    ) {
         let mut configs = self.configs.get(resource).cloned().unwrap_or_default();
         // Remove the image's reference to the map first. Otherwise `Arc::make_mut` would copy the whole map for each
         // record of an entry.

@@ -13,13 +13,13 @@ use crate::record::ConfigResource;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MetadataDelta {
     /// Whether the cluster was created, or a feature level, an ACL, the producer ids, a node's intent, a
-    /// client quota or a planned move changed.
+    /// client quota, a planned move or the trash changed.
     pub cluster: bool,
     /// The brokers that registered, changed or were removed.
     pub brokers: BTreeSet<NodeId>,
     /// The topics that were created, changed or deleted.
     pub topics: BTreeMap<TopicId, TopicDelta>,
-    /// The resources whose configuration changed.
+    /// The resources whose configuration, or whose entries in the trash, changed.
     pub configs: BTreeSet<ConfigResource>,
 }
 
@@ -28,12 +28,32 @@ pub struct MetadataDelta {
 pub struct TopicDelta {
     /// Its name.
     pub name: TopicName,
+    /// Its name before, if it has entered or left the trash.
+    pub former_name: Option<TopicName>,
     /// Whether the topic was created.
     pub created: bool,
     /// Whether the topic was deleted.
     pub deleted: bool,
     /// The partitions that were created or changed; empty for a deleted topic.
     pub partitions: BTreeSet<PartitionId>,
+}
+
+impl TopicDelta {
+    pub(super) fn unchanged(name: &TopicName) -> Self {
+        Self {
+            name: name.clone(),
+            former_name: None,
+            created: false,
+            deleted: false,
+            partitions: BTreeSet::new(),
+        }
+    }
+
+    /// The topic's name in the earlier image.
+    #[must_use]
+    pub fn name_before(&self) -> &TopicName {
+        self.former_name.as_ref().unwrap_or(&self.name)
+    }
 }
 
 impl MetadataDelta {
@@ -57,8 +77,16 @@ impl MetadataDelta {
                 Some(earlier) if earlier.created && change.deleted => {
                     self.topics.remove(id);
                 }
-                Some(earlier) if change.deleted => *earlier = change.clone(),
-                Some(earlier) => earlier.partitions.extend(&change.partitions),
+                Some(earlier) => {
+                    let former_name = earlier.former_name.take();
+                    earlier.former_name = former_name.or_else(|| change.former_name.clone());
+                    earlier.name = change.name.clone();
+                    earlier.deleted = change.deleted;
+                    earlier.partitions.extend(&change.partitions);
+                    if change.deleted {
+                        earlier.partitions.clear();
+                    }
+                }
                 None => {
                     self.topics.insert(*id, change.clone());
                 }
@@ -80,6 +108,7 @@ impl MetadataDelta {
                 || before.next_producer_id() != after.next_producer_id()
                 || before.acls != after.acls
                 || before.intents != after.intents
+                || before.trash != after.trash
                 || before.moves != after.moves,
             ..Self::default()
         };
@@ -93,10 +122,8 @@ impl MetadataDelta {
                 delta.topics.insert(
                     topic.id,
                     TopicDelta {
-                        name: topic.name.clone(),
-                        created: false,
                         deleted: true,
-                        partitions: BTreeSet::new(),
+                        ..TopicDelta::unchanged(&topic.name)
                     },
                 );
             }
@@ -108,11 +135,14 @@ impl MetadataDelta {
                 .filter(|(id, state)| old.and_then(|old| old.partition(*id)) != Some(*state))
                 .map(|(id, _)| id)
                 .collect();
-            if old.is_none() || !partitions.is_empty() {
+            let former_name = old.map(|old| old.name.clone());
+            let former_name = former_name.filter(|former| *former != topic.name);
+            if old.is_none() || !partitions.is_empty() || former_name.is_some() {
                 delta.topics.insert(
                     topic.id,
                     TopicDelta {
                         name: topic.name.clone(),
+                        former_name,
                         created: old.is_none(),
                         deleted: false,
                         partitions,
@@ -123,6 +153,11 @@ impl MetadataDelta {
         for resource in before.configured().chain(after.configured()) {
             if before.configs(resource) != after.configs(resource) {
                 delta.configs.insert(resource.clone());
+            }
+        }
+        for entry in before.trash().chain(after.trash()) {
+            if before.trash_entry(entry.id) != after.trash_entry(entry.id) {
+                delta.configs.extend(after.resources_ruled_by(entry));
             }
         }
         delta

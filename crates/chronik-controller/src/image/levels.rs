@@ -43,6 +43,8 @@ pub enum Capability {
     KeyOrder,
     /// The mark of a recovered topic. An older leader would ignore it and reuse lost offsets.
     Recovery,
+    /// Records that give way on a full disk. An older controller would reject every later change of such a topic.
+    FullDiskRetention,
 }
 
 impl MetadataImage {
@@ -71,6 +73,10 @@ impl MetadataImage {
             ),
             Capability::Recovery => (
                 "chronik.import.recovered needs",
+                ChronikVersion::SafeDefaults,
+            ),
+            Capability::FullDiskRetention => (
+                "chronik.disk.full.retention.ms needs",
                 ChronikVersion::SafeDefaults,
             ),
             Capability::Tables => ("Tables need", ChronikVersion::Tables),

@@ -9,6 +9,8 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 
 /// The version in which every kind is written, and the newest version that can be read.
 const VERSION: u8 = 0;
+/// The version of a request that ends with the author of a change for the trash.
+const WITH_AUTHOR: u8 = 1;
 
 macro_rules! kinds {
     ($($name:ident = $number:literal;)*) => {
@@ -67,28 +69,36 @@ kinds! {
     CreateAdmin = 36;
     AlterToken = 37;
     AlterClientQuotas = 45;
+    AlterTrash = 46;
 }
 
 impl RequestKind {
-    pub(crate) fn write_head(self, w: &mut Writer) {
+    pub(crate) fn write_head(self, w: &mut Writer, has_author: bool) {
         w.u8(self as u8);
-        w.u8(VERSION);
+        w.u8(if has_author { WITH_AUTHOR } else { VERSION });
     }
 
     /// Reads the head of a request or response, and refuses unknown kinds and newer versions. `what` names the message
-    /// in errors.
-    pub(crate) fn read_head(r: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+    /// in errors. Also returns whether the message ends with an author.
+    pub(crate) fn read_head(
+        r: &mut Reader<'_>,
+        what: &'static str,
+    ) -> Result<(Self, bool), DecodeError> {
         let number = r.u8()?;
         let version = r.u8()?;
         let kind =
             Self::from_number(number).ok_or(DecodeError::UnknownKind { what, kind: number })?;
-        if version > VERSION {
+        let newest = match kind {
+            Self::DeleteTopics | Self::IncrementalAlterConfigs => WITH_AUTHOR,
+            _ => VERSION,
+        };
+        if version > newest {
             return Err(DecodeError::UnsupportedVersion {
                 what: kind.name(),
                 version,
-                newest: VERSION,
+                newest,
             });
         }
-        Ok(kind)
+        Ok((kind, version == WITH_AUTHOR))
     }
 }

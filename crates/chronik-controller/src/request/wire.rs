@@ -31,13 +31,19 @@ use crate::quota::AlterClientQuotas;
 use crate::record::{
     ConfigResource, Listener, SupportedFeature, durability_from_number, durability_number,
 };
+use crate::trash::{AlterTrash, Author};
 
 impl ControllerRequest {
     /// Encodes the request.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
-        self.kind().write_head(&mut w);
+        let author = match self {
+            Self::DeleteTopics(request) => request.author.as_ref(),
+            Self::IncrementalAlterConfigs(request) => request.author.as_ref(),
+            _ => None,
+        };
+        self.kind().write_head(&mut w, author.is_some());
         match self {
             Self::CreateCluster(request) => request.write(&mut w),
             Self::RegisterBroker(request) => request.write(&mut w),
@@ -51,7 +57,9 @@ impl ControllerRequest {
             }
             Self::DeleteTopics(request) => {
                 w.list(request.topics.iter(), |w, topic| topic.write(w));
+                author.iter().for_each(|it| it.write(&mut w));
             }
+            Self::AlterTrash(request) => request.write(&mut w),
             Self::CreatePartitions(request) => {
                 w.list(request.topics.iter(), |w, topic| topic.write(w));
                 w.bool(request.validate_only);
@@ -59,6 +67,7 @@ impl ControllerRequest {
             Self::IncrementalAlterConfigs(request) => {
                 w.list(request.resources.iter(), |w, resource| resource.write(w));
                 w.bool(request.validate_only);
+                author.iter().for_each(|it| it.write(&mut w));
             }
             Self::AlterClientQuotas(request) => request.write(&mut w),
             Self::AllocateProducerIds { node, broker_epoch } => {
@@ -89,13 +98,17 @@ impl ControllerRequest {
     /// Decodes a request that was encoded by [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
-        let kind = RequestKind::read_head(&mut r, "controller request")?;
-        let request = Self::read_body(kind, &mut r)?;
+        let (kind, has_author) = RequestKind::read_head(&mut r, "controller request")?;
+        let request = Self::read_body(kind, has_author, &mut r)?;
         r.end()?;
         Ok(request)
     }
 
-    fn read_body(kind: RequestKind, r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn read_body(
+        kind: RequestKind,
+        has_author: bool,
+        r: &mut Reader<'_>,
+    ) -> Result<Self, DecodeError> {
         Ok(match kind {
             RequestKind::CreateCluster => Self::CreateCluster(CreateCluster::read(r)?),
             RequestKind::RegisterBroker => Self::RegisterBroker(RegisterBroker::read(r)?),
@@ -111,7 +124,9 @@ impl ControllerRequest {
             }),
             RequestKind::DeleteTopics => Self::DeleteTopics(DeleteTopics {
                 topics: r.list(TopicRef::read)?,
+                author: has_author.then(|| Author::read(r)).transpose()?,
             }),
+            RequestKind::AlterTrash => Self::AlterTrash(AlterTrash::read(r)?),
             RequestKind::CreatePartitions => Self::CreatePartitions(CreatePartitions {
                 topics: r.list(CreatePartitionsTopic::read)?,
                 validate_only: r.bool()?,
@@ -120,6 +135,7 @@ impl ControllerRequest {
                 Self::IncrementalAlterConfigs(IncrementalAlterConfigs {
                     resources: r.list(ConfigAlteration::read)?,
                     validate_only: r.bool()?,
+                    author: has_author.then(|| Author::read(r)).transpose()?,
                 })
             }
             RequestKind::AlterClientQuotas => Self::AlterClientQuotas(AlterClientQuotas::read(r)?),

@@ -37,6 +37,7 @@ impl ControllerResponse {
             Self::DeleteAcls(_) => RequestKind::DeleteAcls,
             Self::CreateTopics(_) => RequestKind::CreateTopics,
             Self::DeleteTopics(_) => RequestKind::DeleteTopics,
+            Self::AlterTrash(_) => RequestKind::AlterTrash,
             Self::CreatePartitions(_) => RequestKind::CreatePartitions,
             Self::IncrementalAlterConfigs(_) => RequestKind::IncrementalAlterConfigs,
             Self::AlterClientQuotas(_) => RequestKind::AlterClientQuotas,
@@ -60,7 +61,7 @@ impl ControllerResponse {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
-        self.kind().write_head(&mut w);
+        self.kind().write_head(&mut w, false);
         self.write_body(&mut w);
         w.bytes
     }
@@ -122,6 +123,7 @@ impl ControllerResponse {
             }
             Self::CompleteElections { elected } => w.count(*elected),
             Self::RaiseInternalTopics { added } => w.count(*added),
+            Self::AlterTrash(result) => write_result(w, result, write_nothing),
             Self::Operate(plan) => plan.write(w),
             Self::AdvanceMoves(advanced) => advanced.write(w),
         }
@@ -130,7 +132,7 @@ impl ControllerResponse {
     /// Decodes a response that was encoded by [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
-        let kind = RequestKind::read_head(&mut r, "controller response")?;
+        let (kind, _) = RequestKind::read_head(&mut r, "controller response")?;
         let response = Self::read_body(kind, &mut r)?;
         r.end()?;
         Ok(response)
@@ -195,6 +197,7 @@ impl ControllerResponse {
                 added: r.u32()? as usize,
             },
             RequestKind::UpdateFeatures => Self::UpdateFeatures(read_result(r, read_nothing)?),
+            RequestKind::AlterTrash => Self::AlterTrash(read_result(r, read_nothing)?),
             RequestKind::Operate => Self::Operate(Plan::read(r)?),
             RequestKind::AdvanceMoves => Self::AdvanceMoves(AdvanceMovesResult::read(r)?),
         })

@@ -1,9 +1,12 @@
 //! A snapshot of a group as plain data, for metrics and the node's web pages.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::PartitionId;
 use chronik_types::Timestamp;
+use chronik_types::{Offset, TopicId};
 
 use crate::group::events::GroupEvent;
 use crate::group::offsets::Committed;
@@ -105,4 +108,15 @@ pub struct GroupSubscriptionView {
     pub subscribed_topics: Vec<Str>,
     /// When the group's last offset expires, unless a member joins or commits before then.
     pub expires_at: Option<Timestamp>,
+}
+
+/// Where a group would resume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupPositions {
+    /// Whether it is a share group, whose positions are its start offsets.
+    pub is_share_group: bool,
+    /// Whether the group has or has had members, and does not only store offsets.
+    pub has_protocol: bool,
+    /// Each offset with the consumer's metadata, in the topics that exist.
+    pub offsets: BTreeMap<(TopicId, PartitionId), (Offset, String)>,
 }

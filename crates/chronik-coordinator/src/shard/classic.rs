@@ -12,11 +12,13 @@ use super::step::Step;
 use crate::classic::member::join_weight;
 use crate::classic::{ClassicGroup, left};
 use crate::clock::Now;
+use crate::deadlines::Kind;
 use crate::decision::{After, AppendFailed, Ticket};
 use crate::encoding;
 use crate::group::group_weight;
 use crate::group::reply::Reply;
 use crate::group::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
+use chronik_types::group_event::OFFSETS_RESTORED;
 
 /// The maximum length of a protocol type. It needs a limit because an empty group keeps its protocol type, and that
 /// string is not charged to the memory budget (I14).
@@ -194,6 +196,18 @@ impl GroupShard {
                 error_code: ErrorCode::InvalidGroupId.code(),
                 ..LeaveGroupResponse::default()
             },
+            Some(GroupKind::Streams(_))
+                if leave
+                    .members
+                    .iter()
+                    .all(|it| it.reason.as_deref() == Some(OFFSETS_RESTORED)) =>
+            {
+                for member in leave.members.iter().filter_map(|it| it.member.clone()) {
+                    let kind = Kind::Session(member);
+                    self.shared.arm(&leave.group, kind, now.instant);
+                }
+                LeaveGroupResponse::default()
+            }
             None | Some(GroupKind::Share(_) | GroupKind::Streams(_)) => {
                 let members = leave.members.iter();
                 LeaveGroupResponse {

@@ -87,6 +87,7 @@ impl GroupShard {
         commit: &OffsetCommit,
         is_transactional: bool,
     ) -> Result<(), ErrorCode> {
+        self.renames.check(&commit.group)?;
         let settings = &self.shared.settings;
         let requested: usize = commit.topics.iter().map(|t| t.partitions.len()).sum();
         let pending = self.shared.pending_offsets.len();
@@ -198,6 +199,7 @@ impl GroupShard {
         let bytes_max = self.shared.settings.response_bytes_max;
         let group = self.groups.get(&fetch.group);
         let checked = group.map_or(Ok(()), |group| group.check_fetch(&fetch));
+        let checked = self.renames.check(&fetch.group).and(checked);
         let fetched = checked.and_then(|()| match (&fetch.topics, group.map(|g| &g.offsets)) {
             (None, None) => Ok(Vec::new()),
             (None, Some(offsets)) => fetch_all(offsets, bytes_max),

@@ -48,6 +48,7 @@ impl GroupShard {
             }
         }
         self.expunge.extend(self.expunge_after_marker.drain(..));
+        self.renames.on_marker();
     }
 
     /// Changes the pending offsets, and charges the difference to the memory budget.

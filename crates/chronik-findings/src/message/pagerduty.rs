@@ -1,7 +1,7 @@
 //! Events for PagerDuty's Events API v2.
 //!
 //! Findings with the same code that start together share one incident, which is resolved when the last of them ends. A
-//! finding that starts later gets a new incident, because an event for an open incident sends no notification.
+//! finding that starts later or gets worse has a new incident, because an event for an open one notifies nobody.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,12 @@ pub(super) fn requests(
     announced: &[Entry],
 ) -> Vec<Request> {
     let mut batches = BTreeMap::<_, Vec<_>>::new();
-    for entry in unsent {
+    let mut left = BTreeMap::<String, usize>::new();
+    for mut entry in unsent {
+        let is_worse = entry.ended_ms.is_none() && entry.confirmed < entry.announced;
+        if let Some(key) = entry.incident.take_if(|_| is_worse) {
+            *left.entry(key).or_default() += 1;
+        }
         let batch = (
             entry.ended_ms.is_some(),
             entry.finding.code.clone(),
@@ -52,16 +57,21 @@ pub(super) fn requests(
         .iter()
         .filter_map(|entry| entry.incident.as_ref())
         .collect();
+    let members = |key: &String| {
+        announced
+            .iter()
+            .filter(|entry| entry.incident.as_ref() == Some(key))
+            .count()
+    };
+    let emptied = left.iter().filter(|(key, count)| members(key) <= **count);
+    let emptied = emptied.map(|(key, _)| Request {
+        message: Some(resolve(sender, key)),
+        entries: Vec::new(),
+    });
     let requests = batches
         .into_iter()
         .map(|((has_ended, _, incident), mut entries)| {
             if has_ended {
-                let members = |key: &String| {
-                    announced
-                        .iter()
-                        .filter(|entry| entry.incident.as_ref() == Some(key))
-                        .count()
-                };
                 let finished = incident.filter(|key| members(key) <= entries.len());
                 return Request {
                     message: finished.map(|key| resolve(sender, &key)),
@@ -78,7 +88,8 @@ pub(super) fn requests(
                 entries,
             }
         });
-    requests.take(EVENTS_PER_ROUND).collect()
+    let emptied = emptied.take(EVENTS_PER_ROUND / 2);
+    emptied.chain(requests).take(EVENTS_PER_ROUND).collect()
 }
 
 pub(super) fn test(sender: &Sender<'_>, text: &str) -> Vec<Message> {

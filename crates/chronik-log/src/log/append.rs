@@ -95,8 +95,17 @@ impl PartitionLog {
         append: AppendAsLeader,
         guard: Option<VerificationGuard>,
     ) -> Result<Appended, AppendError> {
-        let check = |producers: &Producers, header: &Header| producers.check(header, guard);
-        self.append_checked(&mut self.lock(), append, check)
+        let mut state = self.lock();
+        let restored_at = state.restored_at();
+        let check = |producers: &Producers, header: &Header| match producers.check(header, guard) {
+            Err(AppendError::OutOfOrderSequence { producer_id, .. })
+                if producers.last_wrote_before(producer_id, restored_at) =>
+            {
+                Ok(Relation::Next)
+            }
+            checked => checked,
+        };
+        self.append_checked(&mut state, append, check)
     }
 
     pub(super) fn append_checked(

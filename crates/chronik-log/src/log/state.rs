@@ -41,6 +41,8 @@ pub(super) enum Gate {
 /// The state behind a log's lock. `directory` and all later fields describe the log's files; see [`Self::swap_stored`].
 #[derive(Debug)]
 pub(super) struct State {
+    /// See [`PartitionLog::set_hidden_end`](super::PartitionLog::set_hidden_end).
+    pub(super) hidden_end: Option<(Offset, chronik_types::LeaderEpoch)>,
     pub(super) gate: Gate,
     pub(super) class: Durability,
     pub(super) config: LogConfig,
@@ -177,6 +179,7 @@ impl State {
             },
             segments: VecDeque::new(),
             closed: ClosedSegments::default(),
+            hidden_end: None,
             log_start: Offset::ZERO,
             journaled_start: Offset::ZERO,
             durable_end: Offset::ZERO,
@@ -201,6 +204,7 @@ impl State {
     pub(super) fn swap_stored(&mut self, loaded: &mut Self) {
         // The pattern is exhaustive, so that a new field must be either swapped or explicitly ignored.
         let Self {
+            hidden_end: _,
             gate: _,
             class: _,
             config: _,

@@ -87,7 +87,7 @@ impl PartitionLog {
             let log_start = state.log_start;
             let mut search = Search {
                 log: self,
-                log_start,
+                log_start: log_start.max(state.end_of_hidden()),
                 // The lock is released here, except on the last attempt.
                 held: (restarts == RESTARTS_MAX).then_some(state),
             };

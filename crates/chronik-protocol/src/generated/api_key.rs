@@ -118,6 +118,8 @@ pub enum ApiKey {
     AlterAlerts = 10014,
     AlterSecurity = 10015,
     RecordCopiedAcls = 10016,
+    DescribeTrash = 10017,
+    AlterTrash = 10018,
 }
 
 impl ApiKey {
@@ -231,6 +233,8 @@ impl ApiKey {
         Self::AlterAlerts,
         Self::AlterSecurity,
         Self::RecordCopiedAcls,
+        Self::DescribeTrash,
+        Self::AlterTrash,
     ];
 
     /// The number on the wire.
@@ -349,6 +353,8 @@ impl ApiKey {
             10014 => Some(Self::AlterAlerts),
             10015 => Some(Self::AlterSecurity),
             10016 => Some(Self::RecordCopiedAcls),
+            10017 => Some(Self::DescribeTrash),
+            10018 => Some(Self::AlterTrash),
             _ => None,
         }
     }
@@ -464,6 +470,8 @@ impl ApiKey {
             Self::AlterAlerts => "AlterAlerts",
             Self::AlterSecurity => "AlterSecurity",
             Self::RecordCopiedAcls => "RecordCopiedAcls",
+            Self::DescribeTrash => "DescribeTrash",
+            Self::AlterTrash => "AlterTrash",
         }
     }
 
@@ -578,6 +586,8 @@ impl ApiKey {
             Self::AlterAlerts => 0..=0,
             Self::AlterSecurity => 0..=0,
             Self::RecordCopiedAcls => 0..=0,
+            Self::DescribeTrash => 0..=0,
+            Self::AlterTrash => 0..=0,
         }
     }
 
@@ -692,6 +702,8 @@ impl ApiKey {
             Self::AlterAlerts => 0,
             Self::AlterSecurity => 0,
             Self::RecordCopiedAcls => 0,
+            Self::DescribeTrash => 0,
+            Self::AlterTrash => 0,
         }
     }
 
@@ -806,6 +818,8 @@ impl ApiKey {
             Self::AlterAlerts => Some(0),
             Self::AlterSecurity => Some(0),
             Self::RecordCopiedAcls => Some(0),
+            Self::DescribeTrash => Some(0),
+            Self::AlterTrash => Some(0),
         }
     }
 }

@@ -22,6 +22,10 @@ use crate::view::{PartitionView, TieringState};
 /// upload interval. A replacement holds back the removal of tombstones, so one that keeps failing would otherwise do so
 /// for ever.
 const FAILURES_MAX: u32 = 120;
+const DAY_MS: i64 = 86_400_000;
+/// Each Wednesday (UTC), the chunks are replaced if compaction has removed anything, so that an erased value leaves the
+/// store by a deadline. A fixed day needs no stored time, and a change of leader cannot postpone it.
+const ERASURE_DAY: i64 = 6;
 
 #[derive(Debug)]
 pub(super) struct Replacement {
@@ -74,14 +78,23 @@ impl Upload {
             self.claim.unpublished.extend(done.unpublished);
             self.progress.is_at_end = false;
         }
+        let day = view.wall.as_millis() / DAY_MS;
+        let first = draft.manifest().entries().next();
+        let is_erasing = day % 7 == ERASURE_DAY
+            && self.erased_on != Some(day)
+            && first.is_some_and(|first| first.newest().as_millis() / DAY_MS < day)
+            && draft.has_removed_records(log);
         let is_needed = match view.tiering {
             TieringState::Active => log.is_settled() && !draft.is_exact(log),
-            TieringState::Off | TieringState::Enabled => self.may_tidy && draft.is_outdated(log),
+            TieringState::Off | TieringState::Enabled => {
+                self.may_tidy && (is_erasing || draft.is_outdated(log))
+            }
         };
         let may_begin = self.replacement.is_none() && view.now >= self.replaces_from;
         if !is_needed || !may_begin || draft.manifest().may_have_evicted {
             return;
         }
+        self.erased_on = Some(day);
         let last = draft.manifest().entries().next_back().copied();
         // If the log fits into one chunk, restart the draft instead of starting a replacement. Uploading so little
         // again does not delay the upload round.

@@ -106,7 +106,7 @@ impl Needs {
         // confirm that the ACLs are current, but RecoverQuorum is sent when there is no quorum.
         matches!(
             api_key,
-            ApiKey::CreateDelegationToken | ApiKey::WriteTxnMarkers
+            ApiKey::CreateDelegationToken | ApiKey::WriteTxnMarkers | ApiKey::AlterTrash
         ) || (api_key != ApiKey::RecoverQuorum
             && matches!(operation, Some(Alter | AlterConfigs | Create | Delete)))
     }
@@ -179,7 +179,7 @@ impl Context {
         image: &'i MetadataImage,
         key: TopicKey<'_>,
     ) -> Result<&'i TopicImage, ErrorCode> {
-        let topic = match (find(image, key), key) {
+        let topic = match (self.find_topic(image, key), key) {
             (Some(topic), _) => topic,
             (None, TopicKey::Id(_)) => return Err(ErrorCode::UnknownTopicId),
             (None, TopicKey::Name(name)) => {
@@ -214,7 +214,8 @@ impl Context {
         image: &'i MetadataImage,
         key: TopicKey<'_>,
     ) -> Option<&'i TopicImage> {
-        find(image, key).filter(|topic| self.may_describe_topic(topic.name.as_str()))
+        self.find_topic(image, key)
+            .filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
     /// Finds a topic that the client may delete or reconfigure. Either permission is enough, because a configuration
@@ -229,7 +230,7 @@ impl Context {
             self.may(AclOperation::Delete, resource)
                 || self.may(AclOperation::AlterConfigs, resource)
         });
-        image.topic(name).filter(|_| may_delete)
+        image.live_topic(name).filter(|_| may_delete)
     }
 
     /// Returns a topic's partition count, so that the partitions can be charged to a quota. The handler must have
@@ -248,13 +249,53 @@ impl Context {
         &self,
         image: &'i MetadataImage,
     ) -> impl Iterator<Item = &'i TopicImage> {
-        let topics = image.topics();
+        let topics = image.live_topics();
         topics.filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
     /// Whether the client has the Describe permission on a topic.
     pub(super) fn may_describe_topic(&self, name: &str) -> bool {
         self.may(AclOperation::Describe, Resource::topic(name))
+            && (self.sees_trash() || !self.node.image.borrow().is_hidden_name(name))
+    }
+
+    /// Whether the client is a node itself, which reaches the topics in the trash by their hidden names.
+    pub(super) fn sees_trash(&self) -> bool {
+        self.principal.is_startup_files()
+    }
+
+    /// Whether the client may neither read a topic nor get its offsets yet, because its groups lack their positions.
+    pub(super) fn must_await_offsets(&self, image: &MetadataImage, topic: &TopicImage) -> bool {
+        image.is_restoring(&topic.name) || (image.is_rejoining(topic.id) && !self.sees_trash())
+    }
+
+    /// Whether the client gives the groups of a topic their positions, which it may do while they have members.
+    pub(super) fn restores_offsets(&self, image: &MetadataImage, key: TopicKey<'_>) -> bool {
+        self.visible_topic(image, key).is_some_and(|topic| {
+            image.is_restoring(&topic.name) || (image.is_rejoining(topic.id) && self.sees_trash())
+        })
+    }
+
+    /// Whether a topic has this name. The caller must have authorized the name.
+    pub(super) fn is_name_taken(
+        &self,
+        image: &MetadataImage,
+        name: &chronik_types::TopicName,
+    ) -> bool {
+        self.find_topic(image, TopicKey::Name(name.as_str()))
+            .is_some()
+    }
+
+    fn find_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        key: TopicKey<'_>,
+    ) -> Option<&'i TopicImage> {
+        let topic = match key {
+            TopicKey::Name(name) => image.topic(name),
+            TopicKey::Id(id) => image.topic_by_id(TopicId::new(id)),
+        };
+        topic.filter(|topic| !image.is_trashed(topic.id) || self.sees_trash())
     }
 
     /// Checks the API's operation on a topic that need not exist.
@@ -306,13 +347,6 @@ impl Context {
             }
         }
         std::future::pending().await
-    }
-}
-
-fn find<'i>(image: &'i MetadataImage, key: TopicKey<'_>) -> Option<&'i TopicImage> {
-    match key {
-        TopicKey::Name(name) => image.topic(name),
-        TopicKey::Id(id) => image.topic_by_id(TopicId::new(id)),
     }
 }
 

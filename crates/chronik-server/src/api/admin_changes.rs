@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller::trash::Author;
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, ElectionType, ItemResult, Operation,
     PartitionResults, Plan, Requester, TopicRef, TypedRequest,
@@ -112,6 +113,14 @@ impl Context {
                 .audit
                 .change(self.caller(), request, change, outcome, allowed_by);
         }
+    }
+
+    /// The client as the author of a change that can be undone; `None` if the cluster keeps no trash.
+    pub(super) fn author(&self) -> Option<Author> {
+        self.node.trash_time().map(|_| Author {
+            user: self.principal.as_str().to_owned(),
+            at: self.node.env.clock.latest_wall(),
+        })
     }
 
     /// The client as it appears in the controller's log; `None` if its changes are not audited.

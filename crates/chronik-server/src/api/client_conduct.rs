@@ -199,7 +199,8 @@ impl Context {
             let fault = match (is_producer, self.node.clients.was_deleted(name)) {
                 (true, false) => Fault::MissingTopicWritten,
                 (true, true) if !asks_forever => Fault::DeletedTopicWritten,
-                _ => Fault::MissingTopicAwaited,
+                (_, true) => Fault::DeletedTopicAwaited,
+                (false, false) => Fault::MissingTopicAwaited,
             };
             activity.note_fault(fault, Subject::Topic(name.to_owned()), "");
         }

@@ -305,6 +305,7 @@ async fn decide(
         .map(|alteration| alteration.resource.clone())
         .collect();
     let request = IncrementalAlterConfigs {
+        author: context.author(),
         resources,
         validate_only,
     };

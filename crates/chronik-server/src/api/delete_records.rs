@@ -1,10 +1,11 @@
 //! DeleteRecords: v0-v2. Advances a partition's log start offset. The offset -1 means the high watermark.
 //!
-//! Behaviour: success means that the records are deleted durably on this node and are gone from all live replicas, even
-//! if the request is a retry. Retention deletes whole segments later. The deletion starts on all partitions at once, so
-//! that a slow replica of one partition does not delay the other partitions. The request's timeout ends the wait but
-//! not the deletion. For a tiered partition, the response also waits until the records are removed from the manifest,
-//! and until every future leader is guaranteed to read that updated manifest.
+//! Behaviour: the records go into the trash, so the controller stores the new start offset and the logs keep them.
+//! Otherwise success means that the records are deleted durably on this node and are gone from all live replicas,
+//! even if the request is a retry. Retention deletes whole segments later. The deletion starts on all partitions at
+//! once, so that a slow replica of one partition does not delay the other partitions. The request's timeout ends the
+//! wait but not the deletion. For a tiered partition, the response also waits until the records are removed from the
+//! manifest, and until every future leader is guaranteed to read that updated manifest.
 //!
 //! The request is refused for:
 //! - An internal topic.
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::AclOperation;
+use chronik_controller::trash::{AlterTrash, Entry, Item, KeptRecords, Scope};
 use chronik_io::task;
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_records_request::{
@@ -27,13 +29,14 @@ use chronik_protocol::generated::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use chronik_settings::topic::is_compacted_only;
-use chronik_types::{CollectBTree, ErrorCode, Instant, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, Instant, Offset, PartitionId, TopicId};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
 use crate::metadata::change_log::names;
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::Partition;
+use crate::replica::replication::TopicIdPartition;
 use crate::tables::Deletions;
 
 const HIGH_WATERMARK: i64 = -1;
@@ -41,6 +44,8 @@ const HIGH_WATERMARK: i64 = -1;
 /// a partition with one replica, Kafka reports success even with a timeout of zero, and clients may rely on that
 /// behaviour.
 const OWN_SYNC_MIN: Duration = Duration::from_secs(5);
+/// The same for storing a trim in the trash, in milliseconds.
+const HIDE_MS_MIN: i32 = 5_000;
 
 pub(super) struct DeleteRecords;
 
@@ -78,11 +83,16 @@ impl Handler for DeleteRecords {
             .tables
             .catch_up(deletions, request.timeout_ms)
             .await;
+        let trims = checked
+            .iter()
+            .filter_map(|(checked, _)| checked.as_ref().ok());
+        let hidden = Box::pin(hide(&context, trims.collect(), request.timeout_ms)).await;
         let begun = checked.into_iter().map(|(checked, place)| {
-            (
-                place,
-                checked.and_then(|(partition, start)| begin(&context, partition, start)),
-            )
+            let begun = checked.and_then(|(partition, start)| {
+                let is_hidden = hidden.get(&partition.key()).copied().transpose()?;
+                begin(&context, partition, start, is_hidden.is_some())
+            });
+            (place, begun)
         });
         let begun: Vec<StartedDeletion> = begun.collect();
         let is_durable = synced(&context, &begun, deadline.max(now + OWN_SYNC_MIN)).await;
@@ -141,6 +151,8 @@ struct Deletion {
     start: Offset,
     /// Whether the log start offset moved, that is, whether any records were deleted.
     has_moved: bool,
+    /// Whether the records are only hidden, and stay in the trash.
+    is_kept: bool,
 }
 
 /// A partition, together with either its deletion in progress or the error that prevented the deletion.
@@ -164,7 +176,10 @@ fn check(
     let positions = partition
         .positions(None)
         .map_err(|error| of_partition(&error))?;
-    if is_compacted_only(image, &node.config, &topic.name) || image.is_importing(&topic.name) {
+    if is_compacted_only(image, &node.config, &topic.name)
+        || image.is_importing(&topic.name)
+        || image.merge_of(topic.id).is_some()
+    {
         return Err(ErrorCode::PolicyViolation);
     }
     let start = match offset {
@@ -180,9 +195,13 @@ fn begin(
     context: &Context,
     partition: Arc<Partition>,
     start: Offset,
+    is_hidden: bool,
 ) -> Result<Deletion, ErrorCode> {
     partition.note_trim(start);
-    let has_moved = partition.delete_records(start)?;
+    // A repeated request must not delete what the first one has put into the trash.
+    let hidden_end = partition.rules().trash.hidden_end;
+    let is_kept = is_hidden || hidden_end.is_some_and(|(end, _)| start <= end);
+    let has_moved = is_hidden || (!is_kept && partition.delete_records(start)?);
     if has_moved {
         let change = format!(
             "delete records of {} before offset {start}",
@@ -194,7 +213,55 @@ fn begin(
         partition,
         start,
         has_moved,
+        is_kept,
     })
+}
+
+/// Moves the records of these trims into the trash, unless they are not worth keeping or there is no room. Returns the
+/// result for each partition that it has tried.
+async fn hide(
+    context: &Context,
+    trims: Vec<&(Arc<Partition>, Offset)>,
+    timeout_ms: i32,
+) -> BTreeMap<TopicIdPartition, Result<(), ErrorCode>> {
+    let node = &context.node;
+    let Some(author) = context.author() else {
+        return BTreeMap::new();
+    };
+    let mut by_topic = BTreeMap::<TopicId, BTreeMap<_, _>>::new();
+    for (partition, start) in trims {
+        // Kafka Streams trims its repartition topics as it reads them.
+        if !partition.topic.as_str().ends_with("-repartition")
+            && let Some(range) = partition.range_to_hide(*start)
+        {
+            let key = partition.key();
+            by_topic.entry(key.0).or_default().insert(key, range);
+        }
+    }
+    if by_topic.is_empty() || node.disk_space.is_full() {
+        return BTreeMap::new();
+    }
+    let tried: Vec<_> = by_topic
+        .values()
+        .flat_map(BTreeMap::keys)
+        .copied()
+        .collect();
+    let entries = by_topic.into_iter().map(|(topic, ranges)| Entry {
+        id: node.env.rng.uuid(),
+        author: author.clone(),
+        item: Item::Records(KeptRecords {
+            scope: Scope::Topic(topic),
+            settings: Vec::new(),
+            ranges,
+            is_purged: false,
+        }),
+    });
+    let timeout_ms = timeout_ms.max(HIDE_MS_MIN);
+    let result = node
+        .submit(AlterTrash::Add(entries.collect()), timeout_ms)
+        .await;
+    let result = result.flatten().map_err(|_| ErrorCode::RequestTimedOut);
+    tried.into_iter().map(|key| (key, result)).collect_btree()
 }
 
 /// Syncs the deletions to this node's disk, including those that an earlier request started. Returns whether the sync
@@ -252,6 +319,9 @@ async fn finish(
     deletion: &Deletion,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
+    if deletion.is_kept {
+        return Ok(deletion.partition.known_start().unwrap_or(deletion.start));
+    }
     tokio::select! {
         // Poll the deletion first, so that a finished deletion succeeds even if the deadline has passed.
         biased;

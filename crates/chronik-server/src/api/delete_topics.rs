@@ -119,6 +119,7 @@ async fn delete(
     let deletions = ids.map(|id| (id, None)).collect();
     context.node.tables.catch_up(deletions, timeout_ms).await;
     let request = chronik_controller::DeleteTopics {
+        author: context.author(),
         topics: topics.clone(),
     };
     match context.submit_within_quota(request, timeout_ms).await {

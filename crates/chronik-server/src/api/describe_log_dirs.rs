@@ -79,12 +79,12 @@ impl Handler for DescribeLogDirs {
 /// Returns the requested partitions that this node hosts, without duplicates.
 fn requested_partitions(node: &Broker, request: &DescribeLogDirsRequest) -> Vec<Arc<Partition>> {
     let Some(topics) = &request.topics else {
-        return node.replicas.all();
+        return node.replicas.live();
     };
     let image = node.image();
     let mut held = BTreeMap::new();
     for requested in topics {
-        let Some(topic) = image.topic(&requested.topic) else {
+        let Some(topic) = image.live_topic(&requested.topic) else {
             continue;
         };
         for index in &requested.partitions {

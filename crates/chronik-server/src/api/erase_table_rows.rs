@@ -110,6 +110,7 @@ async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiErr
         replace: false,
     };
     let request = IncrementalAlterConfigs {
+        author: None,
         resources: vec![alteration],
         validate_only: false,
     };

@@ -7,6 +7,7 @@ pub(super) mod consumer_group_describe;
 pub(super) mod consumer_group_heartbeat;
 pub(super) mod delete_groups;
 pub(super) mod describe_groups;
+mod former_offsets;
 pub(super) mod heartbeat;
 pub(super) mod join_group;
 pub(super) mod leave_group;

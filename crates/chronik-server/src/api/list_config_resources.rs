@@ -63,7 +63,7 @@ fn names(context: &Context, kind: i8) -> Vec<ConfigResource> {
     });
     match kind {
         TOPIC => image
-            .topics()
+            .live_topics()
             .map(|topic| named(topic.name.to_string()))
             .collect(),
         BROKER | BROKER_LOGGER => image

@@ -239,7 +239,7 @@ async fn look_up(
         EARLIEST_LOCAL => Ok(Some(Found::in_log(
             partition,
             positions,
-            positions.log_start,
+            positions.log_start.max(positions.start.unwrap_or_default()),
         ))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             let found = tiered(remote, partition, positions, requested.timestamp, deadline).await?;

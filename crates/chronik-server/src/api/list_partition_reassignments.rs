@@ -44,7 +44,7 @@ fn build_response(
 ) -> ListPartitionReassignmentsResponse {
     let topics: Vec<_> = match &request.topics {
         None => image
-            .topics()
+            .live_topics()
             .filter_map(|topic| ongoing(topic, topic.partitions()))
             .collect(),
         Some(requested) => requested

@@ -82,6 +82,7 @@ async fn record(context: &Context, request: &Request) -> Result<String, ApiError
         chronik_io::task::blocking(move || AppliedFiles(&image).alterations(author, &items)).await;
     for alteration in alterations {
         let request = IncrementalAlterConfigs {
+            author: None,
             resources: vec![alteration],
             validate_only: false,
         };

@@ -184,6 +184,7 @@ async fn record_loss(context: &Context, partition: &Partition) -> Result<(), Str
     }
     let (topic, index) = partition.key();
     let request = IncrementalAlterConfigs {
+        author: None,
         resources: vec![record_losses::alteration(topic, index)],
         validate_only: false,
     };

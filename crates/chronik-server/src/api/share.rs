@@ -135,7 +135,7 @@ impl<'a> Exchange<'a> {
         let found = context
             .resolve_topic(&image, TopicKey::Id(topic.get()))
             .map_err(|code| (code, None))?;
-        if image.is_restoring(&found.name) {
+        if context.must_await_offsets(&image, found) {
             return Err((ErrorCode::NotLeaderOrFollower, None));
         }
         let led = node

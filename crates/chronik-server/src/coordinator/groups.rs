@@ -222,6 +222,25 @@ impl GroupCoordinator {
         fullest
     }
 
+    /// Where these groups would resume. Unknown groups, and those that this node does not serve, are left out.
+    pub(crate) async fn positions(
+        &self,
+        image: &MetadataImage,
+        groups: &[Str],
+    ) -> Vec<(Str, chronik_coordinator::GroupPositions)> {
+        let mut found = Vec::new();
+        for group in groups {
+            let id = group.clone();
+            let read_state = move |shard: &GroupShard| shard.positions(&id);
+            if let Ok(shard) = self.partition_for(image, group)
+                && let Ok(Some(positions)) = self.runtime.read_loaded(shard, read_state).await
+            {
+                found.push((group.clone(), positions));
+            }
+        }
+        found
+    }
+
     /// The events of a group, oldest first.
     pub(crate) async fn events(
         &self,

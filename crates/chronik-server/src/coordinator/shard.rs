@@ -61,6 +61,8 @@ pub(super) enum Command<S: ServedShard> {
     /// Newer metadata, for a state machine that reads it.
     Metadata(Arc<dyn ClusterMetadata>),
     TopicsDeleted(Vec<(Str, TopicId)>),
+    /// Topics entered or left the trash: each with its former name, its id and its new name.
+    TopicsRenamed(Vec<(Str, TopicId, Str)>),
     /// The metadata image in which this node became the leader. The shard treats every topic that is missing from this
     /// image as deleted. That is safe because no record in the log is based on newer metadata.
     Elected(Box<MetadataImage>),
@@ -254,7 +256,13 @@ impl<S: ServedShard> Serving<S> {
                 self.shard.topics_deleted(now, &topics);
                 self.run_timers();
             }
+            Command::TopicsRenamed(topics) => {
+                self.shard.topics_renamed(&topics);
+                self.run_timers();
+            }
             Command::Elected(image) => {
+                self.shard
+                    .check_topic_names(|id| Some(image.topic_by_id(id)?.name.as_str()));
                 self.shard
                     .unknown_topics(|id| image.topic_by_id(id).is_some());
                 self.run_timers();
@@ -464,7 +472,7 @@ pub(super) fn failed(error: &ProduceError) -> AppendFailed {
         ProduceError::Refused(AppendRefused::NotEnoughReplicas { .. }) => {
             AppendFailed::NotEnoughReplicas
         }
-        ProduceError::Importing | ProduceError::NotImporting => {
+        ProduceError::Importing | ProduceError::NotImporting | ProduceError::Closed => {
             AppendFailed::Rejected(ErrorCode::PolicyViolation)
         }
         ProduceError::Log(error) => match error {

@@ -12,6 +12,7 @@ use chronik_findings::nodes::{self, Advertised};
 use chronik_findings::text::plain;
 use chronik_findings::{Finding, Subject, code};
 use chronik_security::tls::TRUST_STORE;
+use chronik_settings::topic::full_disk_retention_ms;
 use chronik_types::{PartitionId, TopicId};
 use futures_util::future::join_all;
 
@@ -114,20 +115,27 @@ impl Diagnostics {
         let mut topics = BTreeMap::<&str, TopicUsage>::new();
         let mut spreads = BTreeMap::<TopicId, Spread>::new();
         let mut log_bytes = 0;
+        let mut trash_bytes = 0;
         let partitions = node.replicas.all();
         for partition in &partitions {
             let (topic, number) = partition.key();
             log_bytes += partition.size_bytes();
+            trash_bytes += partition.trash_bytes();
             // Only in-sync replicas count, because a replica that is catching up grows only until it reaches the
             // leader's size.
             let Some(state) = image
                 .topic_by_id(topic)
                 .and_then(|topic_image| topic_image.partition(number))
-                .filter(|state| state.isr.contains(&me))
+                .filter(|state| state.isr.contains(&me) && !image.is_trashed(topic))
             else {
                 continue;
             };
-            partition.add_usage(now, topics.entry(partition.topic.as_str()).or_default());
+            let usage = topics.entry(partition.topic.as_str()).or_default();
+            partition.add_usage(now, usage);
+            let gives_way = image
+                .topic_by_id(topic)
+                .and_then(|it| full_disk_retention_ms(&image, &node.config, it));
+            usage.retention_ms = usage.retention_ms.into_iter().chain(gives_way).min();
             if !partition.is_compacted() {
                 let offsets = partition.log_offsets();
                 let spread = spreads.entry(topic).or_default();
@@ -147,9 +155,13 @@ impl Diagnostics {
                 .into_iter()
                 .map(|(name, usage)| (name.to_owned(), usage))
                 .collect();
-            self.forecast
-                .lock()
-                .update(now, me, node.disk_space.usable(space), others, topics)
+            self.forecast.lock().update(
+                now,
+                me,
+                node.disk_space.usable(space) + trash_bytes,
+                others,
+                topics,
+            )
         });
         let uncleanable = node
             .replicas

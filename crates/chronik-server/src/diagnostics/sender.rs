@@ -180,6 +180,7 @@ impl Diagnostics {
         loop {
             self.receivers.ledger_updated.notified().await;
             let now = self.now();
+            self.forget_isolation();
             let (unsent, announced) = {
                 let state = self.state.lock();
                 let is_paused = (1..=PAUSE_MAX.as_millis() as i64)

@@ -54,11 +54,22 @@ impl Diagnostics {
 
     /// This node's rank, ledger and group profiles, which the other nodes fetch.
     pub(crate) fn watch(&self) -> Watch {
+        self.forget_isolation();
         let profiles = self.evaluator.lock().profiles().clone();
         Watch {
             rank: self.rank(),
             profiles,
             ledger: self.state.lock().ledger.clone(),
+        }
+    }
+
+    /// Once a node that was cut off from all others is back, drops the alerts that it could not send meanwhile. They
+    /// describe only its own view, and the others have reported the node.
+    pub(super) fn forget_isolation(&self) {
+        if self.node.health.cut_off_since().is_none()
+            && std::mem::take(&mut self.state.lock().was_isolated)
+        {
+            self.with_ledger(chronik_findings::ledger::Ledger::forget_unsent);
         }
     }
 
@@ -82,6 +93,9 @@ impl Diagnostics {
         let queries = others.map(|broker| (broker.node, Query::Watch)).collect();
         let others: BTreeMap<_, Watch> =
             client.diagnose(queries, &mut Unavailable::default()).await;
+        self.forget_isolation();
+        self.state.lock().was_isolated |=
+            others.is_empty() && self.node.health.cut_off_since().is_some();
         let own = self.rank();
         let now = self.now();
         let is_watcher = others.values().all(|other| own < other.rank);

@@ -335,6 +335,7 @@ mod tests {
     fn configurations_are_logged_by_name_only() {
         let set = |value: &str| AlterConfigOp::Set(Some(value.to_owned()));
         let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+            author: None,
             resources: vec![ConfigAlteration {
                 resource: ConfigResource::ClusterDefault,
                 ops: vec![

@@ -131,6 +131,9 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     // Diagnostics use the same principal as the client that applies the `chronik.apply` files. They have no principal
     // of their own, because older nodes would deny an unknown principal during a rolling upgrade.
     let access = Arc::new(InternalClient::new(services, Principal::startup_files()));
+    tasks.spawn("trash", crate::tasks::trash::run(Arc::clone(broker)));
+    let merges = crate::tasks::merge::run(Arc::clone(broker), access.clone());
+    tasks.spawn("merges", merges);
     tasks.spawn("diagnostics", Arc::clone(&services.diagnostics).run(access));
     tasks.spawn("memory", memory::run(Arc::clone(broker)));
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
@@ -143,6 +146,10 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);
     tasks.spawn("retention", async move { retention::run(&node).await });
+    tasks.spawn(
+        "full disks",
+        crate::tasks::full_disks::run(Arc::clone(broker)),
+    );
     tasks.spawn("disk room", retention::make_room(Arc::clone(broker)));
     let node = Arc::clone(broker);
     tasks.spawn("producer expiry", async move {

@@ -77,7 +77,7 @@ pub(super) async fn run(context: &Context) {
 
 fn partition_counts(image: &MetadataImage) -> BTreeMap<TopicId, usize> {
     let topics = image
-        .topics()
+        .live_topics()
         .filter(|topic| image.is_backed_up(&topic.name));
     topics
         .map(|topic| (topic.id, topic.partition_count()))
@@ -292,14 +292,17 @@ fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> C
         .partitions()
         .map(|(_, partition)| partition.replicas.len())
         .min();
+    let former_name = image.name_before_deletion(topic.id);
     CatalogTopic {
         id: topic.id,
-        name: topic.name.to_string(),
+        name: former_name.unwrap_or(&topic.name).to_string(),
         partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
         replication_factor: replicas
             .and_then(|count| count.try_into().ok())
             .unwrap_or(1),
-        deleted: None,
+        deleted: former_name
+            .and_then(|_| image.trash_entry(topic.id.get()))
+            .map(|entry| entry.author.at),
         settings: settings.collect(),
     }
 }

@@ -128,6 +128,7 @@ async fn mark(context: &Context, topic: &TopicImage, store: Uuid) {
     }
     let set = AlterConfigOp::Set(Some(store.to_string()));
     let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+        author: None,
         resources: vec![ConfigAlteration {
             resource: ConfigResource::Topic(topic.name.clone()),
             ops: vec![(tiering::STORE.to_owned(), set)],

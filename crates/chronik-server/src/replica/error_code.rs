@@ -217,6 +217,7 @@ impl From<&ProduceError> for Failure {
                 "the topic is being imported, and is read-only until `chronik migrate promote` or the end of \
                  `chronik remote restore`",
             ),
+            ProduceError::Closed => Self::bare(ErrorCode::NotLeaderOrFollower),
             ProduceError::NotImporting => Self::bare(ErrorCode::PolicyViolation),
             ProduceError::Log(error) => Self::with(of_append(error), error),
         }

@@ -152,6 +152,13 @@ impl ReplicaManager {
         self.partitions.read().values().cloned().collect()
     }
 
+    /// Like [`Self::all`], without the topics in the trash.
+    pub(crate) fn live(&self) -> Vec<Arc<Partition>> {
+        let mut partitions = self.all();
+        partitions.retain(|partition| !partition.is_trashed());
+        partitions
+    }
+
     /// Checkpoints the logs of these partitions, and no others.
     pub(crate) async fn checkpoint(
         &self,

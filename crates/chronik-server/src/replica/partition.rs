@@ -32,6 +32,7 @@ mod storage;
 mod table_hold;
 mod tiering;
 mod transactions;
+mod trash;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -135,6 +136,8 @@ pub(crate) enum ProduceError {
     Importing,
     /// The topic is not being imported, and accepts no imported batches.
     NotImporting,
+    /// The topic is in the trash, or its records are being merged into another topic.
+    Closed,
     Log(AppendError),
 }
 
@@ -158,6 +161,10 @@ pub(crate) struct Positions {
     pub(crate) has_caught_up: bool,
     /// The last stable offset that goes with the high watermark.
     pub(crate) stable: StableView,
+    /// Whether no client may read the partition.
+    pub(crate) is_withheld: bool,
+    /// The offset at which consumers stop for now, while an undo lets their groups catch up.
+    pub(crate) readable_end: Option<Offset>,
 }
 
 impl Positions {
@@ -169,10 +176,11 @@ impl Positions {
     /// The offset at which a consumer's read ends.
     pub(crate) fn end(&self, isolation: IsolationLevel) -> Offset {
         let is_broken = BrokenVariant::ReadPastLastStableOffset.is_active();
-        match isolation {
+        let end = match isolation {
             IsolationLevel::ReadCommitted if !is_broken => self.stable.last_stable_offset,
             IsolationLevel::ReadCommitted | IsolationLevel::ReadUncommitted => self.high_watermark,
-        }
+        };
+        self.readable_end.map_or(end, |limit| end.min(limit))
     }
 }
 
@@ -255,6 +263,8 @@ struct State {
 #[derive(Clone, Copy)]
 enum Origin {
     ThisCluster,
+    /// A marker, or a batch of a transaction that is already open in this log.
+    OpenTransaction,
     Import,
 }
 
@@ -281,6 +291,11 @@ impl Partition {
         traffic: Arc<TopicTraffic>,
     ) -> Self {
         let high_watermarks = Arc::clone(&replication.high_watermarks);
+        log.set_hidden_end(rules.trash.hidden_end);
+        let is_hidden = rules.trash.is_hidden;
+        traffic
+            .is_trashed
+            .store(is_hidden, std::sync::atomic::Ordering::Relaxed);
         Self {
             topic,
             partition,
@@ -455,7 +470,7 @@ impl Partition {
     /// Stores new produce settings, which take effect with the next [`Self::lead`] or [`Self::follow`]. Applying a new
     /// `min.insync.replicas` now, with the old ISR, could let the leader commit records that other replicas lack.
     pub(crate) fn stage_rules(&self, rules: Arc<ProduceConfig>) {
-        self.lock().rules = rules;
+        self.replace_rules(&mut self.lock(), rules);
     }
 
     /// Applies a new topic configuration. `leader_epoch` is the partition's leader epoch in the metadata that contains
@@ -464,7 +479,7 @@ impl Partition {
     pub(crate) fn set_rules(&self, rules: Arc<ProduceConfig>, leader_epoch: LeaderEpoch) {
         let settings = self.leader_settings(&rules);
         let mut state = self.lock();
-        state.rules = rules;
+        self.replace_rules(&mut state, rules);
         if let Ok(leader) = state.leader()
             && leader.epoch() == leader_epoch
             && let Some(high_watermark) = leader.on_settings(settings)
@@ -501,6 +516,15 @@ impl Partition {
         self.append_from(Origin::ThisCluster, acks, write)
     }
 
+    /// Like [`Self::append`], but also works in a topic that is closed to new writes.
+    pub(crate) fn append_to_open_transaction(
+        &self,
+        acks: Acks,
+        write: impl FnOnce(&Arc<PartitionLog>, Leadership) -> Result<Appended, AppendError>,
+    ) -> Result<Append, ProduceError> {
+        self.append_from(Origin::OpenTransaction, acks, write)
+    }
+
     /// Appends batches imported from another cluster. The returned append completes when the whole log is committed.
     pub(crate) fn append_imported(
         &self,
@@ -522,11 +546,16 @@ impl Partition {
         let since = state.led_since;
         let pending_durability = state.pending_durability;
         let is_importing = state.rules.is_importing;
+        let trash = state.rules.trash;
         let leader = state.leader()?;
-        match (origin, is_importing) {
-            (Origin::ThisCluster, true) => return Err(ProduceError::Importing),
-            (Origin::Import, false) => return Err(ProduceError::NotImporting),
-            (Origin::ThisCluster, false) | (Origin::Import, true) => {}
+        match origin {
+            Origin::Import if is_importing || trash.takes_imports => {}
+            Origin::Import => return Err(ProduceError::NotImporting),
+            Origin::ThisCluster | Origin::OpenTransaction if is_importing => {
+                return Err(ProduceError::Importing);
+            }
+            Origin::ThisCluster if trash.is_closed => return Err(ProduceError::Closed),
+            Origin::ThisCluster | Origin::OpenTransaction => {}
         }
         if pending_durability == Some(Durability::QuorumFsync) {
             // The log has not switched to `quorum-fsync` yet, so the append is refused. Its acknowledgement would
@@ -539,7 +568,7 @@ impl Partition {
             .rules
             .recovered_end
             .max(self.log.salvaged_end())
-            .filter(|_| !is_importing)
+            .filter(|_| !is_importing && !trash.is_closed)
         {
             self.skip_lost_offsets(&mut state, end)?;
         }
@@ -555,7 +584,8 @@ impl Partition {
             offsets.log_end
         );
         self.on_append(&mut state, offsets)?;
-        appended.log_start = state.start(appended.log_start).unwrap_or(Offset::new(-1));
+        let start = self.visible_start(&state, state.start(appended.log_start));
+        appended.log_start = start.unwrap_or(Offset::new(-1));
         let leader = state.leader()?;
         let target = appended.last_offset.next();
         let reached = match acks {
@@ -616,7 +646,9 @@ impl Partition {
         let has_caught_up = leader.has_caught_up();
         let stable = self.log.stable_view(high_watermark);
         Ok(Positions {
-            start: state.start(stable.log_start),
+            start: self.visible_start(&state, state.start(stable.log_start)),
+            is_withheld: state.is_withheld(),
+            readable_end: state.rules.trash.readable_end,
             log_start: stable.log_start,
             stable,
             high_watermark,

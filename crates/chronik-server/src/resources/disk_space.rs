@@ -99,6 +99,9 @@ pub(crate) struct DiskSpace {
     headroom: AtomicI64,
     /// Notified when space is lacking.
     shortage: Notify,
+    /// The headroom below which `tight` is notified.
+    trash_floor: AtomicI64,
+    tight: Notify,
     latest: Mutex<Option<Space>>,
     reserve_used: AtomicBool,
     changed: Notify,
@@ -118,6 +121,8 @@ impl DiskSpace {
             logs: None,
             headroom: AtomicI64::new(0),
             shortage: Notify::new(),
+            trash_floor: AtomicI64::new(i64::MIN),
+            tight: Notify::new(),
             latest: Mutex::new(None),
             reserve_used: AtomicBool::new(false),
             changed: Notify::new(),
@@ -141,7 +146,12 @@ impl DiskSpace {
         }
         let bytes = bytes as u64;
         let charge = signed(bytes.max(APPEND_BYTES_MIN));
-        if self.headroom.fetch_sub(charge, Ordering::Relaxed) >= charge {
+        let headroom = self.headroom.fetch_sub(charge, Ordering::Relaxed);
+        if headroom < self.trash_floor.load(Ordering::Relaxed) {
+            self.trash_floor.store(i64::MIN, Ordering::Relaxed);
+            self.tight.notify_one();
+        }
+        if headroom >= charge {
             return true;
         }
         self.refresh();
@@ -216,6 +226,17 @@ impl DiskSpace {
     /// Only the one task that frees disk space may call this.
     pub(crate) async fn shortage(&self) {
         self.shortage.notified().await;
+    }
+
+    /// Makes the task that frees disk space run now.
+    pub(crate) fn report_shortage(&self) {
+        self.shortage.notify_one();
+    }
+
+    /// Waits until appends have left fewer than `bytes` usable. Only one task may call this.
+    pub(crate) async fn until_below(&self, bytes: u64) {
+        self.trash_floor.store(signed(bytes), Ordering::Relaxed);
+        self.tight.notified().await;
     }
 
     /// Whether the free space was below the reserve at the last check, so that clients cannot write.

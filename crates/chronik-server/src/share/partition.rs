@@ -106,7 +106,7 @@ impl SharePartition {
 
     pub(super) fn is_current(&self) -> bool {
         let is_closed = self.state.lock().is_closed;
-        !is_closed && self.log.led_since() == Some(self.led_since)
+        !is_closed && self.log.led_since() == Some(self.led_since) && !self.log.is_withheld()
     }
 
     /// Returns a number that orders partitions by when a member last acquired their records.

@@ -383,6 +383,7 @@ async fn report_first_protections(node: &Broker) -> Result<(), Failed> {
         return Ok(());
     }
     let request = IncrementalAlterConfigs {
+        author: None,
         resources: vec![own.report_of(node.config.node_id)],
         validate_only: false,
     };
@@ -420,6 +421,7 @@ async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
         replace: false,
     };
     let request = IncrementalAlterConfigs {
+        author: None,
         resources: vec![alteration],
         validate_only: false,
     };

@@ -65,7 +65,7 @@ pub(crate) async fn publish(
             let images = [&*update.before, &*update.image];
             let changes = &replication.changes;
             changes.count(replication.node, images, &update.delta);
-            clients.note_deleted_topics(&update.before, &update.delta);
+            clients.note_deleted_topics(images, &update.delta);
         }
         coordinators.groups.apply(&update.image, &update.delta);
         coordinators

@@ -33,6 +33,7 @@ pub(crate) async fn share(node: Arc<Broker>) {
                 break;
             };
             let request = IncrementalAlterConfigs {
+                author: None,
                 resources: vec![alteration],
                 validate_only: false,
             };

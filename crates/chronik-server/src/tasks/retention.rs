@@ -68,6 +68,7 @@ pub(crate) async fn run(node: &Broker) {
             .partition(|partition| partition.is_kept());
         apply_all(node, kept, Timestamp::default()).await;
         apply_all(node, others, now).await;
+        super::trash::hide_expired(node, now).await;
         if is_short {
             tokio::time::sleep(SHORTAGE_PAUSE).await;
         }

@@ -187,10 +187,19 @@ impl MarkerSender {
         for batch in self.queue.take_batches(now, |p| route(&image, p)) {
             let node = Arc::clone(&self.node);
             self.events.spawn(async move {
-                let codes = match batch.destination() {
+                let trashed = markers_for_trash(&node.image(), &batch);
+                let mut codes = match batch.destination() {
                     Destination::Leader(leader) => send(&node, leader, &batch).await,
                     Destination::Deleted => confirm_deleted(&node, &batch).await,
                 };
+                let mut is_done = trashed == markers_for_trash(&node.image(), &batch);
+                for (leader, markers) in trashed {
+                    let codes = node.write_markers(leader, &markers).await.concat();
+                    is_done &= !codes.iter().any(|code| code.is_retriable());
+                }
+                if !is_done {
+                    codes.clear();
+                }
                 Event::Sent(batch, codes)
             });
         }
@@ -205,6 +214,33 @@ impl MarkerSender {
         let pending = i64::try_from(self.queue.pending()).unwrap_or(i64::MAX);
         self.node.transactions.metrics.markers_pending.set(pending);
     }
+}
+
+/// The markers for the topics in the trash that had the names of a batch's topics, by leader. A transaction may have
+/// written to them before their deletion. A partition without a leader is skipped, so that it holds up no transaction.
+fn markers_for_trash(
+    image: &MetadataImage,
+    batch: &MarkerBatch,
+) -> BTreeMap<NodeId, Vec<(TransactionMarker, Vec<TopicPartition>)>> {
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    if image.trash().next().is_none() {
+        return by_leader;
+    }
+    for (marker, partitions) in batch.markers() {
+        for TopicPartition { topic, partition } in &partitions {
+            for trashed in image.trashed_topics(topic) {
+                let hidden = TopicPartition {
+                    topic: trashed.name.clone(),
+                    partition: *partition,
+                };
+                if let Some(leader) = trashed.partition(*partition).and_then(|it| it.leader) {
+                    let markers = by_leader.entry(leader).or_default();
+                    markers.push((marker, vec![hidden]));
+                }
+            }
+        }
+    }
+    by_leader
 }
 
 fn route(image: &MetadataImage, partition: &TopicPartition) -> Option<Destination> {

@@ -116,9 +116,15 @@ impl Clients {
         }))
     }
 
-    /// Remembers the topics that `delta` deletes from the image `before`.
-    pub(crate) fn note_deleted_topics(&self, before: &MetadataImage, delta: &MetadataDelta) {
-        let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
+    /// Remembers the topics that `delta` deletes, and notes the clients that were using them.
+    pub(crate) fn note_deleted_topics(
+        &self,
+        [before, after]: [&MetadataImage; 2],
+        delta: &MetadataDelta,
+    ) {
+        let deleted = delta.topics.iter().filter(|(id, change)| {
+            (change.deleted || change.former_name.is_some()) && !before.is_trashed(**id)
+        });
         for topic in deleted.filter_map(|(id, _)| before.topic_by_id(*id)) {
             let deleted = DeletedTopic {
                 name: topic.name.to_string(),
@@ -128,6 +134,34 @@ impl Clients {
                     .is_some_and(|own| !own.is_empty()),
             };
             self.0.deleted_topics.lock().insert(self.now(), deleted);
+        }
+        let is_trashed = |id: &TopicId| {
+            after.is_trashed(*id) && after.merge_of(*id).is_none() && !before.is_trashed(*id)
+        };
+        if !delta.topics.keys().any(is_trashed) {
+            return;
+        }
+        for entry in self.entries() {
+            let Entry { client, usage, .. } = &*entry.lock();
+            // A reader that waits for records moves no bytes.
+            let in_use = usage.topics.iter().filter(|((id, direction), meter)| {
+                is_trashed(id)
+                    && (*direction == Direction::Read || meter.amount(1.0).per_second > 0.0)
+            });
+            for ((id, _), _) in in_use.filter(|_| !client.principal.is_table_writer()) {
+                if let Some((name, entry)) = after
+                    .name_before_deletion(*id)
+                    .zip(after.trash_entry(id.get()))
+                {
+                    let subject = Subject::Topic(name.to_string());
+                    self.note_fault(
+                        Fault::DeletedInUse,
+                        subject,
+                        client.identity(),
+                        &entry.author.user,
+                    );
+                }
+            }
         }
     }
 

@@ -297,7 +297,7 @@ impl PartitionCounts {
     /// Computes the counts for `node` by visiting every partition of the cluster.
     pub(crate) fn of(image: &MetadataImage, node: NodeId) -> Self {
         let mut counts = Self::default();
-        for topic in image.topics() {
+        for topic in image.live_topics() {
             for (_, state) in topic.partitions() {
                 counts.offline += u64::from(state.leader.is_none());
                 if state.leader == Some(node) {

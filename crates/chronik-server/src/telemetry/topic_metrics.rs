@@ -89,7 +89,10 @@ impl Traffic {
         let items = topics.iter().filter_map(|(name, traffic)| {
             let [records, produced, fetched, ..] = traffic.values([0, 0]);
             let imported = *traffic.imported_at.lock();
-            (produced + fetched > 0 && is_wanted(name)).then(|| {
+            (produced + fetched > 0
+                && !traffic.is_trashed.load(Ordering::Relaxed)
+                && is_wanted(name))
+            .then(|| {
                 json!({
                     "topic": name.as_str(),
                     "produced_records": records,
@@ -115,6 +118,7 @@ impl Traffic {
         let mut topics: Vec<_> = self
             .lock()
             .iter()
+            .filter(|(_, (_, traffic))| !traffic.is_trashed.load(Ordering::Relaxed))
             .map(|(id, (name, traffic))| {
                 let size = sizes.get(id).copied().unwrap_or_default();
                 (name.clone(), traffic.values(size), Arc::clone(traffic))
@@ -154,6 +158,8 @@ impl Traffic {
 /// The produce and fetch counters of one topic on this node, since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct TopicTraffic {
+    /// A topic in the trash is not reported, because a newer topic may have its name.
+    pub(crate) is_trashed: std::sync::atomic::AtomicBool,
     produced_records: AtomicU64,
     produced_bytes: AtomicU64,
     fetched_bytes: AtomicU64,

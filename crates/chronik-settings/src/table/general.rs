@@ -659,6 +659,20 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Interval at which the backup is brought up to date, in milliseconds; about as much is lost with the cluster.",
     ),
     plain(
+        "chronik.log.disk.full.retention.ms",
+        "-1",
+        Kind::Int(-1, i64::MAX),
+        "Default age from which a topic's oldest records give way when a disk is nearly full, in milliseconds. With \
+         -1 none does, and writes stop instead.",
+    ),
+    plain(
+        "chronik.trash.ms",
+        "86400000",
+        Kind::Int(0, i64::MAX),
+        "How long deleted topics, removed records and former offsets are kept for `chronik undo`, in milliseconds; 0 \
+         keeps nothing. The trash gives way earlier to a disk that fills.",
+    ),
+    plain(
         "chronik.remote.restore.window.ms",
         "432000000",
         Kind::Int(-1, i64::MAX),

@@ -613,6 +613,7 @@ fn configurations_that_affect_elections_take_effect_at_once() {
         };
         world.submit(ControllerRequest::IncrementalAlterConfigs(
             IncrementalAlterConfigs {
+                author: None,
                 resources: vec![alteration],
                 validate_only: false,
             },

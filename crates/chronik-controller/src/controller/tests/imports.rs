@@ -38,6 +38,7 @@ pub(super) fn alter_resource(
         ((*name).to_owned(), value.map_or(AlterConfigOp::Delete, set))
     };
     let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+        author: None,
         resources: vec![ConfigAlteration {
             resource,
             ops: changes.iter().map(op).collect(),

@@ -311,6 +311,7 @@ impl Model {
             replace: false,
         };
         let request = IncrementalAlterConfigs {
+            author: None,
             resources: vec![alteration],
             validate_only: false,
         };

@@ -7,6 +7,7 @@ use crate::registry_topic::metadata_log;
 
 fn alter(world: &mut World, alteration: ConfigAlteration) {
     let request = IncrementalAlterConfigs {
+        author: None,
         resources: vec![alteration],
         validate_only: false,
     };

@@ -211,8 +211,11 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             })
             .prop_map(Request::CreateTopics)
             .boxed(),
-        RequestKind::DeleteTopics => vec(topic_ref(), 0..4)
-            .prop_map(|topics| Request::DeleteTopics(DeleteTopics { topics }))
+        RequestKind::DeleteTopics => (vec(topic_ref(), 0..4), author())
+            .prop_map(|(topics, author)| Request::DeleteTopics(DeleteTopics { topics, author }))
+            .boxed(),
+        RequestKind::AlterTrash => select(crate::trash::tests::requests())
+            .prop_map(Request::AlterTrash)
             .boxed(),
         RequestKind::CreatePartitions => (vec(create_partitions_topic(), 0..3), any::<bool>())
             .prop_map(|(topics, validate_only)| CreatePartitions {
@@ -221,13 +224,18 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             })
             .prop_map(Request::CreatePartitions)
             .boxed(),
-        RequestKind::IncrementalAlterConfigs => (vec(config_alteration(), 0..3), any::<bool>())
-            .prop_map(|(resources, validate_only)| IncrementalAlterConfigs {
-                resources,
-                validate_only,
-            })
-            .prop_map(Request::IncrementalAlterConfigs)
-            .boxed(),
+        RequestKind::IncrementalAlterConfigs => {
+            (vec(config_alteration(), 0..3), any::<bool>(), author())
+                .prop_map(
+                    |(resources, validate_only, author)| IncrementalAlterConfigs {
+                        author,
+                        resources,
+                        validate_only,
+                    },
+                )
+                .prop_map(Request::IncrementalAlterConfigs)
+                .boxed()
+        }
         RequestKind::AlterClientQuotas => alter_client_quotas()
             .prop_map(Request::AlterClientQuotas)
             .boxed(),
@@ -280,6 +288,10 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             .prop_map(|concurrent_max| Request::AdvanceMoves { concurrent_max })
             .boxed(),
     }
+}
+
+fn author() -> impl Strategy<Value = Option<Author>> {
+    proptest::option::of(Just(crate::trash::tests::author()))
 }
 
 fn operation() -> impl Strategy<Value = Operation> {

@@ -84,6 +84,7 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
                 .prop_map(Response::AlterToken)
                 .boxed()
         }
+        RequestKind::AlterTrash => nothing().prop_map(Response::AlterTrash).boxed(),
         RequestKind::RemoveBroker => nothing().prop_map(Response::RemoveBroker).boxed(),
         RequestKind::CreateTopics => vec((any::<String>(), result(created_topic())), 0..3)
             .prop_map(Response::CreateTopics)

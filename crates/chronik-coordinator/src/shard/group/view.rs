@@ -9,10 +9,36 @@ use super::{Group, GroupKind};
 use crate::group::offsets::Committed;
 use crate::group::request::Client;
 use crate::group::shared::Shared;
+use crate::group::view::GroupPositions;
 use crate::group::view::GroupSubscriptionView;
 use crate::group::view::{GroupView, MemberView};
+use chronik_types::CollectBTree;
 
 impl Group {
+    pub(crate) fn resumes_at(&self, shared: &Shared) -> GroupPositions {
+        let committed = self
+            .offsets
+            .iter()
+            .filter_map(|(name, partition, committed)| {
+                let by_name = || Some(shared.cluster.topic(name)?.0);
+                let metadata = committed.metadata.unwrap_or_default().into();
+                let topic = committed.topic_id.or_else(by_name)?;
+                Some(((topic, partition), (committed.offset, metadata)))
+            });
+        let mut positions = GroupPositions {
+            is_share_group: matches!(self.kind, GroupKind::Share(_)),
+            has_protocol: !matches!(&self.kind, GroupKind::Classic(it) if it.protocol_type.is_none()),
+            offsets: committed.collect_btree(),
+        };
+        if let GroupKind::Share(group) = &self.kind {
+            for found in group.offsets(shared) {
+                let key = (found.topic, found.partition);
+                positions.offsets.insert(key, (found.start, String::new()));
+            }
+        }
+        positions
+    }
+
     pub(crate) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.clone(),

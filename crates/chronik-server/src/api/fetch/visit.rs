@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use chronik_controller::MetadataImage;
+use chronik_controller::TopicImage;
 use chronik_controller::acl::Acls;
 use chronik_log::ReadCursor;
 use chronik_protocol::Str;
@@ -193,7 +194,7 @@ impl<'a> Visitor<'a> {
             let entry = self.set.entry(*index);
             *code == ErrorCode::OffsetOutOfRange
                 && find(self.context, &image, &entry.key)
-                    .is_ok_and(|partition| entry.wanted.from >= partition.log_offsets().log_start)
+                    .is_ok_and(|(_, held)| entry.wanted.from >= held.log_offsets().log_start)
         };
         self.errors()
             .filter(is_past_end)
@@ -233,8 +234,8 @@ impl<'a> Visitor<'a> {
         let wanted = entry.wanted;
         if !entry.is_resolved {
             let image = context.node.image();
-            let found = find(context, &image, &entry.key)?;
-            if image.is_restoring(&found.topic) {
+            let (topic, found) = find(context, &image, &entry.key)?;
+            if context.must_await_offsets(&image, topic) {
                 self.awaits_restore = true;
                 // Every client retries this error without moving its position.
                 return Err(ErrorCode::NotLeaderOrFollower.into());
@@ -257,6 +258,9 @@ impl<'a> Visitor<'a> {
         } else {
             partition.positions(wanted.current_epoch)?
         };
+        if positions.is_withheld && !context.sees_trash() {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
         let diverged = match diverging(&partition, wanted, positions) {
             Ok(Some(_)) | Err(_) if follows_imported(context, &partition, wanted, positions) => {
                 None
@@ -315,16 +319,15 @@ impl Drop for Visitor<'_> {
     }
 }
 
-fn find(
+fn find<'i>(
     context: &Context,
-    image: &MetadataImage,
+    image: &'i MetadataImage,
     key: &FetchKey,
-) -> Result<Arc<Partition>, Refusal> {
+) -> Result<(&'i TopicImage, Arc<Partition>), Refusal> {
     let named = TopicKey::new(context.version >= 13, &key.topic, key.topic_id);
     let topic = context.resolve_topic(image, named)?;
-    Ok(context
-        .node
-        .partition(topic.id, PartitionId::new(key.partition))?)
+    let id = PartitionId::new(key.partition);
+    Ok((topic, context.node.partition(topic.id, id)?))
 }
 
 /// Whether the record before the fetch offset was imported from another cluster. If so, the client's last fetched epoch

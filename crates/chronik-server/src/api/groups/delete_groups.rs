@@ -2,6 +2,7 @@
 //!
 //! Version notes: v3 adds error messages.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
@@ -12,8 +13,11 @@ use chronik_protocol::generated::{DeleteGroupsRequest, DeleteGroupsResponse};
 use chronik_types::ErrorCode;
 
 use super::super::{Access, Context, Handled, Handler};
+use super::former_offsets::FormerOffsets;
 use super::{GroupsByShard, expect_reply, group_by_shard};
 use crate::metadata::change_log::names;
+use chronik_controller::trash::OffsetsChange;
+use chronik_types::CollectBTree;
 
 pub(in crate::api) struct DeleteGroups;
 
@@ -31,6 +35,8 @@ impl Handler for DeleteGroups {
             .into_iter()
             .map(|(group, code)| failed(group, code));
         let mut results: Vec<DeletableGroupResult> = rejected.collect();
+        let allowed: Vec<Str> = by_shard.values().flatten().cloned().collect();
+        let former = FormerOffsets::read(&context, &allowed).await;
         for (shard, groups) in by_shard {
             let requested = Request::DeleteGroups(groups.clone());
             match context.node.groups.submit_to_shard(shard, requested).await {
@@ -39,6 +45,10 @@ impl Handler for DeleteGroups {
             }
         }
         log_deleted(&context, &results);
+        let deleted = results.iter().filter(|result| result.error_code == 0);
+        let deleted: BTreeSet<&str> = deleted.map(|it| it.group_id.as_str()).collect_btree();
+        let change = OffsetsChange::GroupDeleted;
+        Box::pin(former.keep_deleted(&context, change, |group, _| deleted.contains(group))).await;
         DeleteGroupsResponse {
             results,
             ..DeleteGroupsResponse::default()

@@ -8,6 +8,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
+use chronik_controller::trash::Phase;
 use chronik_coordinator::{OffsetCommit as Commit, Request};
 use chronik_protocol::generated::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -16,10 +17,11 @@ use chronik_protocol::generated::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use chronik_protocol::generated::{OffsetCommitRequest, OffsetCommitResponse};
-use chronik_types::{ErrorCode, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, Offset, PartitionId, TopicId};
 
 use super::super::access::TopicKey;
 use super::super::{Access, Context, Handled, Handler};
+use super::former_offsets::{FormerOffsets, NewOffsets};
 use super::{ask, expect_reply};
 
 pub(in crate::api) struct OffsetCommit;
@@ -46,18 +48,28 @@ impl Handler for OffsetCommit {
         }
         let group = request.group_id.clone();
         request.topics.clone_from(&known);
+        let is_from_outside = request.generation_id_or_member_epoch < 0;
         let image = context.node.image();
         let is_restoring = |asked: &OffsetCommitRequestTopic| {
-            context
-                .visible_topic(&image, TopicKey::Name(&asked.name))
-                .is_some_and(|topic| image.is_restoring(&topic.name))
+            context.restores_offsets(&image, TopicKey::Name(&asked.name))
         };
         let commit = Request::OffsetCommit(Commit {
             is_restore: known.iter().all(is_restoring),
             ..Commit::from_wire(request, context.version)
         });
+        let mut former = FormerOffsets::default();
+        if is_from_outside {
+            former = Box::pin(FormerOffsets::read(&context, std::slice::from_ref(&group))).await;
+        }
         match ask(&context, &group, commit).await {
-            Ok(reply) => topics.extend(expect_reply!(reply, OffsetCommit).topics),
+            Ok(reply) => {
+                let committed = expect_reply!(reply, OffsetCommit).topics;
+                if is_from_outside {
+                    Box::pin(former.keep_after_commit(&context, accepted(&known, &committed)))
+                        .await;
+                }
+                topics.extend(committed);
+            }
             Err(code) => topics.extend(known.iter().map(|asked| failed(asked, code))),
         }
         OffsetCommitResponse {
@@ -66,6 +78,23 @@ impl Handler for OffsetCommit {
         }
         .into()
     }
+}
+
+/// The offsets of a commit that the coordinator has stored.
+fn accepted(
+    asked: &[OffsetCommitRequestTopic],
+    results: &[OffsetCommitResponseTopic],
+) -> NewOffsets {
+    let stored = asked.iter().zip(results).flat_map(|(topic, results)| {
+        let partitions = topic.partitions.iter().zip(&results.partitions);
+        let stored = partitions.filter(|(_, result)| result.error_code == 0);
+        stored.map(|(part, _)| {
+            let partition = PartitionId::new(part.partition_index);
+            let key = (TopicId::new(topic.topic_id), partition);
+            (key, Offset::new(part.committed_offset))
+        })
+    });
+    stored.collect_btree()
 }
 
 /// Checks each partition of a commit. Returns the partitions that exist and are authorized, and an error for each
@@ -80,11 +109,20 @@ pub(super) fn resolve(
     Vec<OffsetCommitResponseTopic>,
 ) {
     let image = context.node.image();
+    let is_swapped = |id| {
+        image
+            .merge_of(id)
+            .is_some_and(|it| it.phase == Phase::Rejoining)
+    };
     let mut known = Vec::new();
     let mut topics = Vec::new();
     for mut asked in requested {
         let key = TopicKey::new(by_id, &asked.name, asked.topic_id);
         match allowed.and_then(|()| context.resolve_topic(&image, key)) {
+            // The offset is from the newer topic of a merge.
+            Ok(found) if is_swapped(found.id) && !context.sees_trash() => {
+                topics.push(failed(&asked, ErrorCode::RebalanceInProgress));
+            }
             Ok(found) => {
                 asked.name = found.name.as_str().into();
                 asked.topic_id = found.id.get();

@@ -13,7 +13,9 @@ use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::access::TopicKey;
 use super::super::{Access, Context, Handled, Handler};
+use super::former_offsets::FormerOffsets;
 use super::{ask, expect_reply};
+use chronik_controller::trash::OffsetsChange;
 
 pub(in crate::api) struct OffsetDelete;
 
@@ -52,6 +54,7 @@ impl Handler for OffsetDelete {
             found.is_ok() && !topic.partitions.is_empty()
         });
         let group = request.group_id.clone();
+        let former = FormerOffsets::read(&context, std::slice::from_ref(&group)).await;
         let delete = Request::OffsetDelete(Delete::from_wire(request));
         let mut response = match ask(&context, &group, delete).await {
             Ok(reply) => expect_reply!(reply, OffsetDelete),
@@ -61,7 +64,13 @@ impl Handler for OffsetDelete {
             },
         };
         if response.error_code == 0 {
+            let mut deleted = std::collections::BTreeSet::new();
             for topic in &response.topics {
+                let id = context.visible_topic(&image, TopicKey::Name(&topic.name));
+                let done = topic.partitions.iter().filter(|part| part.error_code == 0);
+                deleted.extend(
+                    done.filter_map(|part| Some((id?.id, PartitionId::new(part.partition_index)))),
+                );
                 if topic.partitions.iter().any(|part| part.error_code == 0) {
                     let change = format!(
                         "delete offsets of group {} on topic {}",
@@ -71,6 +80,8 @@ impl Handler for OffsetDelete {
                     context.audit_change(&change, Ok(()));
                 }
             }
+            let change = OffsetsChange::Deleted;
+            Box::pin(former.keep_deleted(&context, change, |_, key| deleted.contains(key))).await;
             merge(&mut response.topics, refused);
         }
         response.into()

@@ -101,7 +101,7 @@ async fn fetch(
             let key = TopicKey::new(by_id, &requested.name, requested.topic_id);
             let found = match context.resolve_topic(&image, key) {
                 // The group's offsets are not restored yet, and a consumer without offsets would reset its position.
-                Ok(found) if image.is_restoring(&found.name) => {
+                Ok(found) if context.must_await_offsets(&image, found) => {
                     awaits_restore = true;
                     unknown.push(failed(requested, ErrorCode::UnstableOffsetCommit));
                     return None;
@@ -109,7 +109,11 @@ async fn fetch(
                 Ok(found) => Some(found),
                 // A topic that is requested by name need not exist, because committed offsets are kept for a while
                 // after their topic is deleted.
-                Err(ErrorCode::UnknownTopicOrPartition) => None,
+                Err(ErrorCode::UnknownTopicOrPartition)
+                    if !image.is_hidden_name(&requested.name) =>
+                {
+                    None
+                }
                 Err(code) => {
                     unknown.push(failed(requested, code));
                     return None;
@@ -120,7 +124,7 @@ async fn fetch(
                     || requested.name.clone(),
                     |found| found.name.as_str().into(),
                 ),
-                topic_id: found.filter(|_| by_id).map(|found| found.id),
+                topic_id: found.map(|found| found.id),
                 partitions: numbers(&requested.partition_indexes),
             })
         });

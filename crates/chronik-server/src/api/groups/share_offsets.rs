@@ -32,7 +32,9 @@ use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, Offset, PartitionId,
 
 use super::super::access::TopicKey;
 use super::super::{Access, Context, Handled, Handler};
+use super::former_offsets::FormerOffsets;
 use super::{ask, check_protocol, expect_reply};
+use chronik_controller::trash::OffsetsChange;
 
 type DeletedTopic = delete_response::DeleteShareGroupOffsetsResponseTopic;
 type WantedGroup = describe_request::DescribeShareGroupOffsetsRequestGroup;
@@ -196,12 +198,10 @@ impl Handler for AlterShareGroupOffsets {
             }
         });
         let responses = topics.collect();
-        let is_restoring = |id: TopicId| {
-            context
-                .visible_topic(&image, TopicKey::Id(id.get()))
-                .is_some_and(|topic| image.is_restoring(&topic.name))
-        };
+        let is_restoring = |id: TopicId| context.restores_offsets(&image, TopicKey::Id(id.get()));
         let is_restore = !offsets.is_empty() && offsets.keys().all(|(id, _)| is_restoring(*id));
+        let former = FormerOffsets::read(&context, std::slice::from_ref(&request.group_id)).await;
+        let new = offsets.clone();
         let offsets = offsets
             .into_iter()
             .map(|((topic, index), start)| (topic, index, start));
@@ -221,6 +221,7 @@ impl Handler for AlterShareGroupOffsets {
                     &format!("reset offsets of share group {}", request.group_id),
                     Ok(()),
                 );
+                Box::pin(former.keep_after_commit(&context, new)).await;
                 response.responses = responses;
             }
             Err(refusal) => {
@@ -253,6 +254,7 @@ impl Handler for DeleteShareGroupOffsets {
         let found: Vec<_> = found.collect();
         let delete = ShareRequest::Delete(found.iter().flatten().copied().collect());
         let mut response = DeleteShareGroupOffsetsResponse::default();
+        let former = FormerOffsets::read(&context, std::slice::from_ref(&request.group_id)).await;
         let deleted: BTreeSet<TopicId> = match submit(&context, &request.group_id, delete).await {
             Ok(deleted) => deleted.iter().map(|offset| offset.topic).collect_btree(),
             Err(refusal) => {
@@ -265,6 +267,8 @@ impl Handler for DeleteShareGroupOffsets {
             &format!("delete offsets of share group {}", request.group_id),
             Ok(()),
         );
+        let change = OffsetsChange::Deleted;
+        Box::pin(former.keep_deleted(&context, change, |_, key| deleted.contains(&key.0))).await;
         let topics = request.topics.into_iter().zip(found).map(|(topic, found)| {
             let refusal = match found {
                 Ok(id) if deleted.contains(&id) => None,

@@ -93,6 +93,7 @@ async fn disconnect(context: &Context, user: &str) -> ItemResult<()> {
 /// Submits a change of the metadata log's configuration, which the audit log shows as `change`.
 async fn submit(context: &Context, change: &str, alteration: ConfigAlteration) -> ItemResult<()> {
     let request = IncrementalAlterConfigs {
+        author: None,
         resources: vec![alteration],
         validate_only: false,
     };

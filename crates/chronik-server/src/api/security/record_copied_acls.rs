@@ -55,6 +55,7 @@ async fn record(context: &Context, request: &Request) -> ItemResult<Vec<i64>> {
             ));
         }
         let request = IncrementalAlterConfigs {
+            author: None,
             resources: vec![copied_acls::replacement(source, checksums)],
             validate_only: false,
         };

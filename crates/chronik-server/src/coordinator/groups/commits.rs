@@ -56,7 +56,7 @@ fn read(
     for (group, topic, partition, committed) in shard.offsets_of(have_members) {
         known = known
             .filter(|known| known.name.as_str() == topic)
-            .or_else(|| image.topic(topic));
+            .or_else(|| image.live_topic(topic));
         // The offsets of a deleted topic are skipped, because the coordinator is about to remove them.
         let Some(topic) = known.filter(|topic| topic.partition(partition).is_some()) else {
             continue;

@@ -79,7 +79,11 @@ impl GroupCoordinator {
         for commits in &groups {
             consume_budget().await;
             let lags = commits.offsets.iter().filter_map(|(key, committed)| {
-                let topic = image.topic_by_id(key.0)?.name.as_str();
+                let topic = image
+                    .topic_by_id(key.0)
+                    .filter(|_| !image.is_trashed(key.0))?
+                    .name
+                    .as_str();
                 Some((topic, key.1, bounds.get(key)?.lag(*committed)))
             });
             left_out +=

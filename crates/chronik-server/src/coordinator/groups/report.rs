@@ -167,6 +167,10 @@ impl GroupCoordinator {
             }
         }
         groups.sort_by(|a, b| a.id.as_str().cmp(b.id.as_str()));
+        for view in &mut groups {
+            view.offsets
+                .retain(|(topic, ..)| !image.is_hidden_name(topic));
+        }
         let offsets = groups.iter().flat_map(|view| &view.offsets);
         let keys =
             offsets.filter_map(|(topic, partition, _)| Some((image.topic(topic)?.id, *partition)));

@@ -140,7 +140,7 @@ fn sample(
     let topics = topics.into_iter().filter_map(|(name, partitions)| {
         // A topic that is being imported is skipped, because its offsets belong to consumers that read another cluster.
         let topic = image
-            .topic(&name)
+            .live_topic(&name)
             .filter(|topic| !image.is_importing(&topic.name))?;
         let existing = partitions
             .into_iter()

@@ -96,7 +96,7 @@ pub(super) fn followers(node: &Broker, caller: Caller<'_>) -> Value {
     let image = node.image();
     let now = node.env.clock.now();
     let mut items = Vec::new();
-    for partition in node.replicas.all() {
+    for partition in node.replicas.live() {
         let (topic, id) = partition.key();
         let Some(state) = image.topic_by_id(topic).and_then(|t| t.partition(id)) else {
             continue;

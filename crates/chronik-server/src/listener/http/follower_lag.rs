@@ -40,7 +40,7 @@ fn lags(node: &Broker) -> BTreeMap<NodeId, Lag> {
     let now = node.env.clock.now();
     let brokers = image.brokers().map(|broker| (broker.node, Lag::default()));
     let mut lags: BTreeMap<_, _> = brokers.collect_btree();
-    for partition in node.replicas.all() {
+    for partition in node.replicas.live() {
         let (topic, id) = partition.key();
         let state = image.topic_by_id(topic).and_then(|t| t.partition(id));
         let Some(state) = state.filter(|state| state.leader == Some(node.config.node_id)) else {

@@ -243,7 +243,7 @@ impl ConsoleUser {
     #[must_use]
     pub fn may_on_all_topics(&self, operation: AclOperation) -> bool {
         let image = self.node.image();
-        let mut topics = image.topics();
+        let mut topics = image.live_topics();
         topics.all(|topic| self.may(operation, Resource::topic(topic.name.as_str())))
     }
 

@@ -109,7 +109,7 @@ fn add_open_transactions(scrape: &mut Scrape, node: &Broker) {
     let late_since = Timestamp::from_millis(now.saturating_sub(idle_ms_max));
     let mut lag_max = 0;
     let mut late = 0;
-    for partition in node.replicas.all() {
+    for partition in node.replicas.live() {
         if let Ok(positions) = partition.positions(None) {
             let lag = positions.high_watermark.get() - positions.stable.last_stable_offset.get();
             lag_max = lag_max.max(u64::try_from(lag).unwrap_or(0));

@@ -36,7 +36,6 @@ pub(super) async fn open(
         Err(None) => node.metrics.connection_closed(false),
         Err(Some(error)) => {
             node.metrics.connection_closed(true);
-            info.note_mismatch(Fault::TlsFailed, &error);
             tracing::warn!(
                 event = "tls_handshake_failed",
                 peer = %info.peer,
@@ -77,12 +76,19 @@ async fn handshake(
         node.security
             .audit
             .login_failed(caller_of(info, &anonymous), MECHANISM, subject, &reason);
+        info.note_mismatch(Fault::TlsFailed, &reason);
         Some(reason)
     };
     let established = established.map_err(|error| match error {
         HandshakeError::Closed => None,
         error if error.is_peer_certificate_error() => refuse(None, error.to_string()),
-        error => Some(error.to_string()),
+        // A client that exits abandons the connections that it was still opening, which is no fault of its settings.
+        error @ HandshakeError::Io(_) => Some(error.to_string()),
+        error => {
+            let reason = error.to_string();
+            info.note_mismatch(Fault::TlsFailed, &reason);
+            Some(reason)
+        }
     })?;
     // The certificate determines the principal only on a listener without SASL. On a SASL listener, the principal comes
     // from the SASL login.

@@ -1,17 +1,17 @@
 //! Applies topic and broker configurations to logs and partitions.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_controller::{MetadataImage, TopicImage};
 use chronik_settings::broker::BrokerSettings;
-use chronik_settings::topic::{log_config, produce_rules};
+use chronik_settings::topic::log_config;
 use chronik_types::{ChronikVersion, Durability};
 use tokio::task::coop::consume_budget;
 
 use super::ReplicaManager;
+use super::roles::TopicSettings;
 use crate::replica::partition::Partition;
-use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
+use crate::replica::replication::throttle::ThrottledReplicas;
 
 impl ReplicaManager {
     /// Applies the broker's configuration to log maintenance and to all topics. The broker's configuration supplies the
@@ -40,17 +40,18 @@ impl ReplicaManager {
     pub(super) async fn apply_config(&self, image: &MetadataImage, topic: &TopicImage) {
         let config = log_config(image, &self.config, &topic.name);
         let durability = image.durability(&topic.name);
-        let lists = ThrottleLists::of(image, topic);
+        let mut settings = TopicSettings::of(image, topic);
         for (id, registration) in topic.partitions() {
             consume_budget().await;
             let Ok(partition) = self.get(topic.id, id) else {
                 continue;
             };
             partition.log.set_config(config.clone());
-            partition.set_throttled(ThrottledReplicas::of(image, topic, &lists, id));
+            let lists = &settings.throttle_lists;
+            partition.set_throttled(ThrottledReplicas::of(image, topic, lists, id));
             self.apply_durability(&partition, durability).await;
-            let rules = produce_rules(image, &self.config, topic, id);
-            partition.set_rules(Arc::new(rules), registration.leader_epoch);
+            let rules = settings.rules(image, &self.config, topic, (id, registration));
+            partition.set_rules(rules, registration.leader_epoch);
             if partition.log.durability() == durability {
                 // Clear the pending durability change only here, after `set_rules` has made the leader commit with the
                 // new durability.

@@ -54,6 +54,14 @@ impl ReplicaManager {
         marker: &TransactionMarker,
         named: &TopicPartition,
     ) -> Result<Option<Committed>, ErrorCode> {
+        // The coordinator may not know yet that the topic has been deleted and created again.
+        for trashed in image.trashed_topics(&named.topic) {
+            if let Ok(held) = self.get(trashed.id, named.partition)
+                && held.has_open_transaction(marker.producer_id)
+            {
+                let _ = held.append_marker(marker);
+            }
+        }
         let topic = image.topic(named.topic.as_str());
         let topic = topic.filter(|topic| topic.partition(named.partition).is_some());
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -63,6 +71,19 @@ impl ReplicaManager {
             Err(PartitionError::Unknown) => return Err(ErrorCode::NotLeaderOrFollower),
             Err(error) => return Err(of_partition(&error)),
         };
+        if image.is_trashed(topic.id) && !partition.has_open_transaction(marker.producer_id) {
+            // An earlier attempt may have appended the marker, so this succeeds only once the log is committed.
+            let positions = partition
+                .positions(None)
+                .map_err(|error| of_partition(&error))?;
+            let is_committed = positions.stable.last_stable_offset >= positions.high_watermark
+                || positions.high_watermark >= partition.log_offsets().log_end;
+            return if is_committed {
+                Ok(None)
+            } else {
+                Err(ErrorCode::NotLeaderOrFollower)
+            };
+        }
         match partition.append_marker(marker) {
             Ok(append) => Ok(append.committed),
             // A topic that is being imported refuses produced records. The transaction therefore has no records here,

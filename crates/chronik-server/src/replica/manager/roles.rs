@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
-use chronik_log::{PartitionKey, PartitionLog};
+use chronik_log::{LogError, PartitionKey, PartitionLog};
+use chronik_settings::NodeConfig;
 use chronik_settings::topic::{ProduceConfig, log_config, produce_rules};
-use chronik_types::{BrokerEpoch, PartitionId};
+use chronik_types::{BrokerEpoch, PartitionId, TopicName};
 
 use super::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, registration};
@@ -17,7 +18,7 @@ const BUSY_MS: i64 = 10_000;
 
 /// The settings that the partitions of a topic share. They are read once for each metadata change.
 pub(super) struct TopicSettings {
-    throttle_lists: ThrottleLists,
+    pub(super) throttle_lists: ThrottleLists,
     rules: Option<Arc<ProduceConfig>>,
 }
 
@@ -29,14 +30,21 @@ impl TopicSettings {
         }
     }
 
-    /// The rules of a topic's partitions differ only in the effective `min.insync.replicas`.
-    fn rules(
+    /// Most partitions of a topic share their rules.
+    pub(super) fn rules(
         &mut self,
-        min_isr: usize,
-        read: impl FnOnce() -> ProduceConfig,
+        image: &MetadataImage,
+        config: &NodeConfig,
+        topic: &TopicImage,
+        (id, state): (PartitionId, &PartitionRegistration),
     ) -> Arc<ProduceConfig> {
-        self.rules.take_if(|rules| rules.min_isr.0 != min_isr);
-        Arc::clone(self.rules.get_or_insert_with(|| Arc::new(read())))
+        self.rules.take_if(|rules| {
+            rules.min_isr.0 != image.min_isr(&topic.name, state)
+                || rules.recovered_end != image.recovered_end(&topic.name, id)
+                || rules.trash != image.trash_rules(topic.id, id)
+        });
+        let read = || Arc::new(produce_rules(image, config, topic, id));
+        Arc::clone(self.rules.get_or_insert_with(read))
     }
 }
 
@@ -77,8 +85,7 @@ impl ReplicaManager {
         let held = self.get(topic.id, id).ok();
         // The rules are staged again, because the effective `min.insync.replicas` depends on the number of replicas,
         // which may have changed.
-        let read_rules = || produce_rules(image, &self.config, topic, id);
-        let rules = settings.rules(image.min_isr(&topic.name, state), read_rules);
+        let rules = settings.rules(image, &self.config, topic, (id, state));
         if let Some(held) = &held {
             held.stage_rules(Arc::clone(&rules));
         }
@@ -138,6 +145,7 @@ impl ReplicaManager {
         id: PartitionId,
         rules: Arc<ProduceConfig>,
     ) -> Option<Arc<Partition>> {
+        let name = image.name_before_deletion(topic.id).unwrap_or(&topic.name);
         let durability = image.durability(&topic.name);
         let config = log_config(image, &self.config, &topic.name);
         let log: Arc<PartitionLog> = match self.logs.get(topic.id, id) {
@@ -146,12 +154,24 @@ impl ReplicaManager {
                 log
             }
             None => {
-                let key = PartitionKey {
-                    topic: topic.name.clone(),
-                    topic_id: topic.id,
-                    partition: id,
+                let create = |name: &TopicName| {
+                    let key = PartitionKey {
+                        topic: name.clone(),
+                        topic_id: topic.id,
+                        partition: id,
+                    };
+                    self.logs.create(key, durability, config.clone())
                 };
-                match self.logs.create(key, durability, config) {
+                let created = create(name).or_else(|error| match error {
+                    // A topic in the trash and a newer one have the same name, and the first has the directory.
+                    LogError::NameTaken(_) | LogError::CaseConflict(..)
+                        if self.broker_epoch(image).is_some() && image.trash().next().is_some() =>
+                    {
+                        create(&name.with_suffix(&format!(".{}", topic.id)))
+                    }
+                    error => Err(error),
+                });
+                match created {
                     Ok(log) => log,
                     Err(error) => {
                         self.unopened_mut().insert((topic.id, id));
@@ -168,12 +188,12 @@ impl ReplicaManager {
             }
         };
         Some(Arc::new(Partition::new(
-            topic.name.clone(),
+            name.clone(),
             id,
             log,
             rules,
             Arc::clone(&self.replication),
-            self.traffic.of(topic.id, &topic.name),
+            self.traffic.of(topic.id, name),
         )))
     }
 }

@@ -113,7 +113,7 @@ impl Partition {
 
     /// Adds this replica's disk usage to `usage`, the total for the topic.
     pub(crate) fn add_usage(&self, now: Now, usage: &mut TopicUsage) {
-        let size = self.size_bytes();
+        let size = self.size_bytes().saturating_sub(self.trash_bytes());
         let segment = self.rules().segment_bytes as u64;
         let (retention_ms, retention_bytes) = self.retention();
         let growth = match retention_bytes {

@@ -166,7 +166,9 @@ impl Partition {
                 let log_start = stable.log_start;
                 Ok(Positions {
                     stable,
-                    start: state.follower_start(log_start),
+                    start: self.visible_start(&state, state.follower_start(log_start)),
+                    is_withheld: state.is_withheld(),
+                    readable_end: state.rules.trash.readable_end,
                     log_start,
                     high_watermark: follower.high_watermark().max(log_start),
                     leader_epoch: leader.epoch,

@@ -173,7 +173,7 @@ impl Partition {
         positions: Positions,
     ) -> Result<Offset, ErrorCode> {
         let log_end = self.log.offsets().log_end;
-        if from < positions.log_start || from > log_end {
+        if from < positions.log_start || Some(from) < positions.start || from > log_end {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         if BrokenVariant::ReadPastHighWatermark.is_active() {

@@ -32,7 +32,10 @@ pub(crate) enum TimeQuery {
 
 impl Partition {
     pub(crate) fn topic_partition(&self) -> TopicPartition {
-        self.log.key().topic_partition()
+        TopicPartition {
+            topic: self.topic.clone(),
+            partition: self.partition,
+        }
     }
 
     /// The offsets of this replica in any role, including records that are not committed.

@@ -91,11 +91,12 @@ impl Partition {
     pub(crate) fn known_start(&self) -> Option<Offset> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
-        if state.leader().is_ok() {
+        let start = if state.leader().is_ok() {
             state.start(log_start)
         } else {
             state.follower_start(log_start)
-        }
+        };
+        self.visible_start(&state, start)
     }
 
     /// Returns the value that [`Self::known_start`] will have once the requested deletions are done. Returns 0 if the

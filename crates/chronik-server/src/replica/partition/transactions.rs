@@ -26,7 +26,7 @@ impl Partition {
     /// the disk reserve, because a transaction that cannot end would block consumers and compaction.
     pub(crate) fn append_marker(&self, marker: &TransactionMarker) -> Result<Append, ProduceError> {
         let now = self.replication.clock.latest_wall();
-        self.append(Acks::All, |log, leadership| {
+        self.append_to_open_transaction(Acks::All, |log, leadership| {
             log.append_marker(now, leadership.epoch, marker)
         })
     }

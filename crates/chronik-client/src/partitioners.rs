@@ -1,9 +1,11 @@
 //! The default partitioners of the common clients.
 
-use chronik_client::{Client, Topic, partition_for_key};
+mod sample;
+
+use crate::{Client, Topic, partition_for_key};
 use chronik_types::PartitionId;
 
-use crate::sample::{Ends, Sample};
+pub use sample::{Ends, Sample};
 
 /// A function from a key to a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use chronik_client::{
+use crate::{
     Client, ClientError, Fetcher, FetcherOptions, OffsetSpec, PartitionRange, Start, Stop, Topic,
 };
+use bytes::Bytes;
 use chronik_protocol::Codec;
 use chronik_types::{Offset, PartitionId, Timestamp};
 use tokio::time::timeout;
 
-use crate::Partitioner;
+use super::Partitioner;
 
 /// The partitions that are read, which are those with the most offsets.
 const PARTITIONS_MAX: usize = 16;
@@ -30,27 +30,27 @@ const ODDS_MIN: f64 = 10_000.0;
 
 /// Which ends of the partitions are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ends {
+pub enum Ends {
     Newest,
     Both,
 }
 
 #[derive(Debug)]
-pub(crate) struct Sample {
-    pub(crate) partition_count: usize,
-    pub(crate) is_complete: bool,
+pub struct Sample {
+    pub partition_count: usize,
+    pub is_complete: bool,
     /// The partitions in which each key was seen, each with the key's newest timestamp there.
     keys: BTreeMap<Bytes, BTreeMap<PartitionId, Timestamp>>,
     /// The partitioners that put every key where it is.
-    pub(crate) matching: Vec<Partitioner>,
+    pub matching: Vec<Partitioner>,
     /// Whether a key was seen in two partitions, or the topic appears to have grown.
-    pub(crate) has_split_keys: bool,
+    pub has_split_keys: bool,
     /// A codec that one of the batches has.
-    pub(crate) codec: Codec,
+    pub codec: Codec,
 }
 
 impl Sample {
-    pub(crate) fn empty(partition_count: usize) -> Self {
+    pub fn empty(partition_count: usize) -> Self {
         Self {
             partition_count,
             is_complete: true,
@@ -63,7 +63,7 @@ impl Sample {
 
     /// Reads what it can. The user may lack the Read permission on a target, so an error only leaves the sample
     /// smaller.
-    pub(crate) async fn take(client: &Client, (name, topic): (&str, &Topic), ends: Ends) -> Self {
+    pub async fn take(client: &Client, (name, topic): (&str, &Topic), ends: Ends) -> Self {
         let mut sample = Self::empty(topic.partitions.len());
         let read = timeout(TIMEOUT, Box::pin(sample.read(client, (name, topic), ends))).await;
         sample.is_complete = matches!(read, Ok(Ok(())));
@@ -140,7 +140,7 @@ impl Sample {
         Ok(())
     }
 
-    pub(crate) fn add(&mut self, key: &[u8], partition: PartitionId, time: Timestamp) {
+    pub fn add(&mut self, key: &[u8], partition: PartitionId, time: Timestamp) {
         // Some clients treat an empty key like none, and spread its records.
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return;
@@ -155,7 +155,7 @@ impl Sample {
     }
 
     /// If no partitioner matches, finds those that do if the topic once had fewer partitions.
-    pub(crate) fn allow_for_growth(&mut self) {
+    pub fn allow_for_growth(&mut self) {
         if self.matching.is_empty() {
             self.matching = Partitioner::ALL
                 .into_iter()
@@ -167,7 +167,7 @@ impl Sample {
 
     /// If the partitioner may have placed all keys, with a partition count that has only grown over time, the logarithm
     /// of the odds against chance. Any partitioner explains keys in partition 0 by a count of 1.
-    pub(crate) fn log_odds(&self, partitioner: Partitioner) -> Option<f64> {
+    pub fn log_odds(&self, partitioner: Partitioner) -> Option<f64> {
         let seen = self.keys.iter().flat_map(|(key, partitions)| {
             partitions
                 .iter()
@@ -193,17 +193,17 @@ impl Sample {
     }
 
     /// Whether so many keys contradict every default partitioner that the producers must have their own.
-    pub(crate) fn has_custom_partitioner(&self) -> bool {
+    pub fn has_custom_partitioner(&self) -> bool {
         self.matching.is_empty()
             && (self.partition_count as f64).powf(self.keys.len() as f64) >= ODDS_MIN
     }
 
-    pub(crate) fn may_have_keys(&self) -> bool {
+    pub fn may_have_keys(&self) -> bool {
         !self.keys.is_empty() || !self.is_complete
     }
 
     /// The partitioner that the topic's producers use, if the sample has enough keys to show it.
-    pub(crate) fn identified(&self) -> Option<Partitioner> {
+    pub fn identified(&self) -> Option<Partitioner> {
         let odds = (self.partition_count as f64).powf(self.keys.len() as f64);
         match self.matching[..] {
             [only] if odds >= ODDS_MIN => Some(only),
