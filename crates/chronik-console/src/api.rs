@@ -20,6 +20,7 @@ mod settings;
 mod single_sign_on;
 mod subjects;
 mod topics;
+mod trash;
 mod why;
 
 use std::str::FromStr;
@@ -128,6 +129,8 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("GET" "/traffic/topics" Read overview::topic_traffic),
     route!("GET" "/backup" Read backup::status),
     route!("GET" "/backup/deleted-topics" Read backup::deleted_topics),
+    route!("GET" "/trash" Read trash::list),
+    route!("POST" "/trash/undo" Change trash::undo),
     route!("GET" "/settings" Read settings::of_nodes),
     route!("POST" "/settings/preview" Read settings::preview_for_nodes),
     route!("PATCH" "/settings" Change settings::alter_for_nodes),
@@ -137,6 +140,7 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("PATCH" "/topics/{topic}" Change topics::alter),
     route!("DELETE" "/topics/{topic}" Change topics::delete),
     route!("GET" "/topics/{topic}/delete-preview" Read topics::preview_deletion),
+    route!("GET" "/topics/{topic}/growth-preview" Read topics::preview_growth),
     route!("GET" "/topics/{topic}/configs" Read settings::of_topic),
     route!("POST" "/topics/{topic}/configs/preview" Read settings::preview_for_topic),
     route!("GET" "/topics/{topic}/import" Read topics::import),

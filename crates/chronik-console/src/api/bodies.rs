@@ -82,6 +82,7 @@ pub(super) struct ScannedPartition<'a> {
     pub(super) scanned: Option<Range<i64>>,
     pub(super) remaining: Option<Range<i64>>,
     pub(super) deleted: i64,
+    pub(super) open_transaction: bool,
     pub(super) error: Option<&'a str>,
 }
 

@@ -127,6 +127,14 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize, String)
         .client
         .offsets_of_all(&topics, Position::Start, unavailable)
         .await;
+    // A last stable offset below an end offset that was read before it proves that a transaction is open.
+    let mut open_ends = BTreeMap::new();
+    if request.read_committed {
+        let ends = cluster
+            .client
+            .offsets_of_all(&topics, Position::End, unavailable);
+        open_ends = ends.await;
+    }
     // The last stable offsets are read before the end offsets, so that they never exceed the end offsets.
     let stable = cluster
         .client
@@ -163,7 +171,14 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize, String)
         };
         match bounds().zip(stable.get(&partition_key)) {
             Some(((log, start), stable)) => {
-                Lane::new(id, request.direction, log, start, end).with_last_stable_offset(*stable)
+                let mut lane = Lane::new(id, request.direction, log, start, end)
+                    .with_last_stable_offset(*stable);
+                lane.ends_at_open_transaction = request.read_committed
+                    && end.is_none_or(|end| end > *stable)
+                    && open_ends
+                        .get(&partition_key)
+                        .is_some_and(|high| high > stable);
+                lane
             }
             None => Lane::unavailable(id, request.direction),
         }

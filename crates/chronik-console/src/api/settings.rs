@@ -109,6 +109,7 @@ pub(super) async fn alter_for_nodes(call: &Call) -> Outcome {
 /// Applies the changes. Records that the changes may delete are uploaded to the backup first.
 pub(super) async fn alter(call: &Call, target: &ConfigTarget, changes: &[ConfigChange]) -> Outcome {
     let client = &call.cluster.client;
+    check_min_isr(call, changes)?;
     let mut upload = None;
     if affects_topics(target, changes) {
         client.validate_configs(target, changes).await?;
@@ -142,6 +143,7 @@ pub(super) async fn preview_for_nodes(call: &Call) -> Outcome {
 async fn preview(call: &Call, target: &ConfigTarget) -> Outcome {
     let client = &call.cluster.client;
     let changes = config_changes(&call.body::<Alteration>()?.configs);
+    check_min_isr(call, &changes)?;
     client.validate_configs(target, &changes).await?;
     let mut preview = Preview::default();
     if affects_topics(target, &changes) {
@@ -166,6 +168,23 @@ async fn preview(call: &Call, target: &ConfigTarget) -> Outcome {
             .extend(window_warning(call, &millis).await?);
     }
     respond(preview)
+}
+
+/// Refuses a `min.insync.replicas` above the number of nodes. Kafka's API accepts it, and then requires every replica.
+fn check_min_isr(call: &Call, changes: &[ConfigChange]) -> Result<(), ApiError> {
+    let nodes = call.cluster.nodes().len();
+    let too_high = changes.iter().find_map(|change| match change {
+        ConfigChange::Set(name, value) if name == "min.insync.replicas" => {
+            value.trim().parse().ok().filter(|min: &usize| *min > nodes)
+        }
+        _ => None,
+    });
+    too_high.map_or(Ok(()), |min| {
+        Err(ApiError::invalid(format!(
+            "min.insync.replicas={min} is more than the {} that the cluster runs",
+            chronik_types::words::counted(nodes, "node")
+        )))
+    })
 }
 
 /// The topics that the settings of `target` apply to, limited to topics whose settings the user may see.

@@ -213,6 +213,13 @@ pub(super) async fn alter(call: &Call) -> Outcome {
     Ok(json!({ "backup_warning": null }))
 }
 
+pub(super) async fn preview_growth(call: &Call) -> Outcome {
+    let client = &call.cluster.client;
+    let topic = client.topic(&call.topic, IfMissing::Fail).await?;
+    let harm = Box::pin(chronik_deletions::growth_harm(client, &call.topic, &topic)).await;
+    Ok(json!({ "warning": harm }))
+}
+
 pub(super) async fn preview_deletion(call: &Call) -> Outcome {
     let client = &call.cluster.client;
     let topics = Topics::from([(

@@ -17,6 +17,7 @@ import { SubjectPage } from "./pages/subject";
 import { SubjectsPage } from "./pages/subjects";
 import { TopicPage } from "./pages/topic";
 import { TopicsPage } from "./pages/topics";
+import { UndoPage } from "./pages/undo";
 import { WhyPage } from "./pages/why";
 import { href, useLocation } from "./route";
 import { SessionContext, useSession } from "./session";
@@ -39,6 +40,7 @@ const SECTIONS: [IconName, string, string][] = [
   ["groups", "Groups", "g"],
   ["alerts", "Alerts", "a"],
   ["why", "Diagnostics", "w"],
+  ["undo", "Undo", "u"],
   ["backup", "Backup", "b"],
   ["security", "Security", "s"],
   ["settings", "Settings", "c"],
@@ -95,6 +97,8 @@ function Page(): JSX.Element {
       return <ConnectPage tab={name || "java"} />;
     case "why":
       return <WhyPage tab={name || "events"} />;
+    case "undo":
+      return <UndoPage />;
     case "backup":
       return <BackupPage />;
     case "settings":

@@ -8,6 +8,7 @@ import { backupWarning, ofNode, setting, settingChanges, settingsPreview } from 
 import { signOnRoutes } from "./openapi/single-sign-on";
 import { tableColumns, tables } from "./openapi/tables";
 import { listedTopic, newStarts, topic, topicImport, topicTraffic, trimPreview } from "./openapi/topics";
+import { trash } from "./openapi/trash";
 import {
   about,
   array,
@@ -378,6 +379,7 @@ const coverage = {
       scanned: offsets,
       remaining: offsets,
       deleted: about("Requested offsets below the start of the log.", integer),
+      open_transaction: about("Whether a scan of committed records ends early, at an open transaction.", boolean),
       error: maybeString,
     }),
   ),
@@ -645,6 +647,13 @@ export const routes = {
     summary: "The deleted topics that can be restored, the newest first; reads the store",
     response: items(deletedTopic),
   },
+  "GET /trash": { summary: "The changes that the user can undo, the newest first", response: trash },
+  "POST /trash/undo": {
+    summary: "Undo a change; if a deleted topic's name is in use again, start to merge the topics",
+    change: true,
+    body: object({ id: string }),
+    response: nothing,
+  },
   "GET /settings": { summary: "The settings of the cluster or of a node", options: ofNode, response: items(setting) },
   "POST /settings/preview": {
     summary: "Validate a change of settings, and count the records that it would delete",
@@ -691,6 +700,10 @@ export const routes = {
   "GET /topics/{topic}/delete-preview": {
     summary: "Count the records that deleting a topic would delete, and warn of what its table would lose",
     response: settingsPreview,
+  },
+  "GET /topics/{topic}/growth-preview": {
+    summary: "The harm of adding partitions to a topic whose keys must stay together",
+    response: object({ warning: maybeString }),
   },
   "GET /topics/{topic}/import": {
     summary: "The source of an importing topic, and its progress",

@@ -13,7 +13,7 @@ use crate::error::ApiError;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Reset {
-    /// `None` selects every partition for which the group has a committed offset.
+    /// `None` selects every topic for which the group has a committed offset.
     topic: Option<String>,
     partition: Option<i32>,
     to: Target,
@@ -44,11 +44,18 @@ pub(in crate::api) async fn preview_reset(call: &Call) -> Outcome {
         (_, None) => return Err(ApiError::invalid("this target needs a `value`")),
     };
     let only = reset.partition.map(PartitionId::new);
-    let scope = reset
-        .topic
-        .map(|topic| vec![(topic, only.map(|id| vec![id]))]);
     let client = &call.cluster.client;
-    let mut plan = client.plan_reset(&name, scope.as_deref(), target).await?;
+    let scope: Vec<_> = match reset.topic {
+        Some(topic) => vec![(topic, only.map(|id| vec![id]))],
+        None => {
+            let group = client.describe_group(&name).await?;
+            let committed = client.group_positions(&group).await?.offsets;
+            let names = committed.into_keys().map(|(topic, _)| topic).collect();
+            let topics = call.cluster.topics(&names).await?;
+            topics.into_keys().map(|topic| (topic, None)).collect()
+        }
+    };
+    let mut plan = client.plan_reset(&name, Some(&scope), target).await?;
     plan.offsets
         .retain(|(_, id), _| only.is_none_or(|only| only == *id));
     if plan.offsets.is_empty() {

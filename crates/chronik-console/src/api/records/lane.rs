@@ -93,6 +93,8 @@ pub(super) struct Lane {
     /// The partition's last stable offset. A window never spans it, because the offsets below and above it are fetched
     /// with different isolation levels.
     last_stable_offset: i64,
+    /// Whether a scan of committed records ends before the requested end, because a transaction is open.
+    pub(super) ends_at_open_transaction: bool,
     /// The number of requested offsets below the log start offset.
     deleted: i64,
     edge: i64,
@@ -139,6 +141,7 @@ impl Lane {
                 Direction::Backward => range.end,
             },
             last_stable_offset: log.end,
+            ends_at_open_transaction: false,
             log: Some(log),
             range,
             found: VecDeque::new(),
@@ -242,6 +245,7 @@ impl Lane {
             scanned: self.log.is_some().then_some(scanned),
             remaining: self.log.is_some().then_some(remaining),
             deleted: self.deleted,
+            open_transaction: self.ends_at_open_transaction,
             error: self.error.as_deref(),
         }
     }

@@ -2,7 +2,7 @@
 
 use chronik_client::{ClientError, IfMissing, TrimTarget};
 use chronik_controller::acl::{AclOperation, Resource};
-
+use chronik_deletions::Undo;
 use chronik_types::{Offset, PartitionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,7 @@ struct Preview {
     topic_id: Option<String>,
     items: Vec<PreviewItem>,
     text: Option<String>,
+    undo: Undo,
 }
 
 #[derive(Serialize)]
@@ -94,6 +95,7 @@ pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
     }
     respond(Preview {
         text,
+        undo: Undo::of_records(client).await,
         topic_id: topic.id.map(|id| id.to_string()),
         items: items.collect(),
     })

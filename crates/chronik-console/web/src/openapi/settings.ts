@@ -1,7 +1,8 @@
 // The schemas of the settings of topics, nodes and the cluster.
 
-import { about, array, boolean, choice, integer, map, object, string } from "../schema";
+import { about, array, boolean, choice, integer, map, nullable, object, string } from "../schema";
 import { maybeString, unavailable } from "./common";
+import { undo } from "./trash";
 
 export const ofNode = { node: "A node's id. Without it, the route is about the cluster-wide settings." };
 
@@ -41,5 +42,6 @@ export const settingsPreview = object({
     ),
   ),
   warnings: array(string),
+  undo: about("Null if nothing is deleted.", nullable(undo)),
   unavailable,
 });

@@ -2,6 +2,7 @@
 
 import { about, array, boolean, choice, integer, nullable, object, string } from "../schema";
 import { maybeInteger, maybeString, nodes, unavailable } from "./common";
+import { undo } from "./trash";
 
 const importing = about("A migration or a restore is filling the topic, which refuses other writes.", boolean);
 
@@ -78,6 +79,7 @@ export const topicImport = object({
 
 export const trimPreview = object({
   text: maybeString,
+  undo,
   topic_id: maybeString,
   items: array(object({ partition: integer, start_offset: integer, offset: integer, end_offset: integer })),
 });

@@ -13,7 +13,7 @@ import { PARTITION } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Time } from "../ui/time";
 import { Causes } from "./group/causes";
-import { ResetOffsets } from "./group/reset";
+import { OffsetsUndo, ResetOffsets } from "./group/reset";
 import { type Sample, sampled, withHistory } from "./group/samples";
 import { ShareDetails } from "./group/share";
 import { GroupState } from "./groups";
@@ -75,6 +75,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
                   ? "Its start offsets and delivery state are deleted. It will start where share.auto.offset.reset says."
                   : "Its committed offsets are deleted. Its consumers will start where their auto.offset.reset says."}
               </p>
+              <OffsetsUndo />
             </Action>
             <ResetOffsets group={group} refusal={refusal} onReset={query.reload} />
           </>

@@ -40,7 +40,10 @@ export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signO
           </Notice>
         ) : (
           hasSessionEnded() && (
-            <Notice tone="plain">Your session has expired, or your account has changed. Log in again.</Notice>
+            <Notice tone="plain">
+              Your session has ended: it has expired, your account has changed, or most nodes have stopped since the
+              login. Log in again.
+            </Notice>
           )
         )}
         {provider && <SignOnButton name={provider.name} url={provider.console_url} onError={setError} />}

@@ -161,8 +161,10 @@ function Account({ scan, from }: { scan: Scan; from: string }): JSX.Element {
       </div>
     );
   }
-  const isComplete = coverage.length > 0 && remaining === 0 && !hasFailed;
-  const partial = scan.isStopped ? "Stopped" : `${PAGE_NAMES[from] ?? "First"} ${count(records.length)}`;
+  const isOpen = remaining === 0 && coverage.some((of) => of.open_transaction);
+  const isComplete = coverage.length > 0 && remaining === 0 && !hasFailed && !isOpen;
+  const page = isOpen ? "Up to an open transaction" : `${PAGE_NAMES[from] ?? "First"} ${count(records.length)}`;
+  const partial = scan.isStopped ? "Stopped" : page;
   const share = scanned / (scanned + remaining);
   if (coverage.length === 0)
     return (

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { call, useQuery } from "../api";
 import { count, MISSING, size, word } from "../format";
 import type { Item } from "../openapi";
-import { href } from "../route";
+import { href, useParameter } from "../route";
 import { Badge, Empty, Filter, Header, Loaded, Tabs } from "../ui/basics";
 import { Copy } from "../ui/clipboard";
 import { Action, Field, type Fields } from "../ui/dialog";
@@ -93,7 +93,7 @@ function Users(): JSX.Element {
       kind: "number",
       cell: ({ name }) => (
         <>
-          <a class="link" href={href(["security", "acls"], { q: `User:${name}` })}>
+          <a class="link" href={href(["security", "acls"], { principal: `User:${name}` })}>
             ACLs
           </a>
           <Action
@@ -143,6 +143,8 @@ function Users(): JSX.Element {
 
 function Acls(): JSX.Element {
   const query = useQuery("GET /acls", 10_000);
+  const [principal, setPrincipal] = useParameter("principal");
+  const applies = (acl: Acl): boolean => !principal || [principal, "User:*"].includes(acl.principal);
   const remove = async (acl: Acl): Promise<string> => {
     await call("DELETE /acls", { body: { items: [acl] } });
     query.reload();
@@ -194,11 +196,21 @@ function Acls(): JSX.Element {
   return (
     <>
       <Filter label="Filter by principal, operation or resource">
+        {principal && (
+          <label class="check">
+            <input type="checkbox" checked onChange={() => setPrincipal("")} /> Only for {principal}
+          </label>
+        )}
         <AddAcl onDone={query.reload} />
       </Filter>
       <Loaded query={query}>
         {({ items }) => (
-          <Table rows={items} columns={columns} text={(acl) => Object.values(acl).join(" ")} empty={empty} />
+          <Table
+            rows={items.filter(applies)}
+            columns={columns}
+            text={(acl) => Object.values(acl).join(" ")}
+            empty={items.length > 0 ? <Empty title="No ACL names this user" /> : empty}
+          />
         )}
       </Loaded>
     </>

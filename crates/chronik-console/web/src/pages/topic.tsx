@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { call, useQuery } from "../api";
-import { atLeast, compact, count, counted, duration, perSecond, size } from "../format";
+import { atLeast, compact, count, counted, duration, perSecond, sentence, size } from "../format";
 import type { Response } from "../openapi";
 import { href, topicHref } from "../route";
 import { Badge, Header, Loaded, Message, Nodes, Notice, Section, Tabs } from "../ui/basics";
@@ -42,6 +42,7 @@ function DeletionWarnings({ topic }: { topic: string }): JSX.Element {
   const { data, error } = useQuery("GET /topics/{topic}/delete-preview", 30_000, { topic });
   return (
     <>
+      {data && <p>{data.undo ? sentence(data.undo.text) : "An empty topic is not kept, so this cannot be undone."}</p>}
       {(error ? [error.message] : data?.warnings)?.map((text) => (
         <Notice key={text} tone="warn">
           <Message text={text} />
@@ -49,6 +50,15 @@ function DeletionWarnings({ topic }: { topic: string }): JSX.Element {
       ))}
     </>
   );
+}
+
+function GrowthWarning({ topic }: { topic: string }): JSX.Element | null {
+  const warning = useQuery("GET /topics/{topic}/growth-preview", 30_000, { topic }).data?.warning;
+  return warning ? (
+    <Notice tone="bad">
+      <Message text={warning} />
+    </Notice>
+  ) : null;
 }
 
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
@@ -202,6 +212,7 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
       <div class="actions">
         <Action label="Add partitions" title="Add partitions" needs="add_partitions" confirm={topic.name} submit={add}>
           <p>Partitions cannot be removed, and existing keys will map to other partitions.</p>
+          <GrowthWarning topic={topic.name} />
           <Field label="New total" hint={`The topic has ${count(topic.partitions.length)} now.`}>
             <input name="partitions" type="number" min={topic.partitions.length + 1} required />
           </Field>
@@ -253,10 +264,7 @@ function Deletion({ topic, reload }: { topic: Topic; reload: () => void }): JSX.
           confirm={name}
           submit={remove}
         >
-          <p>
-            This deletes {recordCount(topic)} from every node. Only a <a href={href(["backup"])}>backup</a> can restore
-            the topic.
-          </p>
+          <p>This deletes {recordCount(topic)}.</p>
           <DeletionWarnings topic={name} />
         </Action>
       </div>

@@ -132,7 +132,11 @@ function CreateTopic(): JSX.Element {
   const submit = async (fields: Fields): Promise<string> => {
     const name = fields.text("name");
     const chosen = ["retention.ms", "cleanup.policy"].map((setting) => [setting, fields.text(setting).trim()]);
-    const configs = Object.fromEntries([...chosen.filter(([, value]) => value !== ""), ...fields.pairs("configs")]);
+    const pairs = [...chosen.filter(([, value]) => value !== ""), ...fields.pairs("configs")];
+    const repeated = pairs.find(([setting], index) => pairs.findIndex(([other]) => other === setting) < index);
+    if (repeated) throw new Error(`${repeated[0]} is set twice`);
+    if (/^\d+$/.test(fields.text("retention.ms").trim())) throw new Error("the retention needs a unit, as in 30d");
+    const configs = Object.fromEntries(pairs);
     await call("POST /topics", {
       body: { name, partitions: fields.number("partitions"), replication_factor: fields.number("replicas"), configs },
     });

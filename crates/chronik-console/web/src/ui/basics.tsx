@@ -1,7 +1,7 @@
 // The small parts that pages are made of.
 
 import { type ComponentChildren, Fragment, type JSX } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import type { ApiError, Query } from "../api";
 import { sentence } from "../format";
 import { href, useParameter } from "../route";
@@ -23,6 +23,7 @@ const ICONS = {
   alerts: "M6 17v-6a6 6 0 0 1 12 0v6l2 2H4ZM10 21.5h4",
   connect: "M9 3v5M15 3v5M6 8h12v4a6 6 0 0 1-12 0ZM12 18v4",
   security: "M12 3 4.5 6v6c0 4.5 3 7.5 7.5 9 4.5-1.5 7.5-4.5 7.5-9V6Z",
+  undo: "M9 5 4 10l5 5M4 10h11a5 5 0 0 1 0 10h-4",
   backup: "M3 5h18v4H3ZM5 9v10h14V9M10 13h4",
   settings: "M4 7h9M17 7h3M4 17h3M11 17h9M15 9a2 2 0 1 0 0-4 2 2 0 0 0 0 4ZM9 19a2 2 0 1 0 0-4 2 2 0 0 0 0 4Z",
   search: "M11 18a7 7 0 1 0 0-14 7 7 0 0 0 0 14ZM20 20l-4-4",
@@ -109,8 +110,12 @@ export function Tabs({
   tabs: Record<string, string>;
   current: string;
 }): JSX.Element {
+  const strip = useRef<HTMLElement>(null);
+  useEffect(() => {
+    strip.current?.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
+  }, [current]);
   return (
-    <nav class="tabs" aria-label="Sections">
+    <nav ref={strip} class="tabs" aria-label="Sections">
       {Object.entries(tabs).map(([id, label]) => (
         <a key={id} href={href([...base, id])} aria-current={id === current ? "page" : undefined}>
           {label}

@@ -1,9 +1,9 @@
 // Resetting a group's offsets: first a preview, then exactly the previewed offsets.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import { call } from "../../api";
-import { count, ZONE } from "../../format";
+import { useRef, useState } from "preact/hooks";
+import { call, useQuery } from "../../api";
+import { count, duration, ZONE } from "../../format";
 import type { Body, Item } from "../../openapi";
 import { Action, Field, type Fields, Options } from "../../ui/dialog";
 import { type Column, Table } from "../../ui/table";
@@ -36,6 +36,13 @@ const COLUMNS: Column<Planned>[] = [
   { label: "New lag", kind: "number", cell: (row) => count(row.lag) },
 ];
 
+/** Says whether a change of a group's offsets can be undone. */
+export function OffsetsUndo(): JSX.Element | null {
+  const kept = useQuery("GET /trash", 30_000).data?.kept_ms;
+  if (kept === undefined) return null;
+  return <p>{kept > 0 ? `This can be undone for ${duration(kept)}.` : "This cannot be undone."}</p>;
+}
+
 export function ResetOffsets({
   group,
   refusal,
@@ -47,6 +54,12 @@ export function ResetOffsets({
 }): JSX.Element {
   const [to, setTo] = useState<Target>("earliest");
   const [plan, setPlan] = useState<Planned[]>();
+  // A preview that arrives after an edit is of other values.
+  const edits = useRef(0);
+  const discard = (): void => {
+    edits.current += 1;
+    setPlan(undefined);
+  };
   const { name } = group;
   const submit = async (fields: Fields): Promise<string | undefined> => {
     if (plan) {
@@ -59,7 +72,9 @@ export function ResetOffsets({
     }
     const value = to === "time" ? Date.parse(fields.text("value")) : fields.number("value");
     const body = { to, value, topic: fields.text("topic") || undefined, partition: fields.number("partition") };
-    setPlan((await call("POST /group/reset-preview", { name, body })).items);
+    const asked = edits.current;
+    const { items } = await call("POST /group/reset-preview", { name, body });
+    if (asked === edits.current) setPlan(items);
     return undefined;
   };
   const topics = [...new Set(group.partitions.map((row) => row.topic))];
@@ -72,9 +87,9 @@ export function ResetOffsets({
       refusal={refusal}
       confirm={plan && name}
       submit={submit}
-      onClose={() => setPlan(undefined)}
+      onClose={discard}
     >
-      <div class="fields" onInput={() => setPlan(undefined)}>
+      <div class="fields" onInput={discard}>
         <div class="row">
           <Field label="Topic">
             <select name="topic">
@@ -107,6 +122,7 @@ export function ResetOffsets({
         </div>
       </div>
       {plan && <Table rows={plan} columns={COLUMNS} empty={null} />}
+      {plan && <OffsetsUndo />}
     </Action>
   );
 }

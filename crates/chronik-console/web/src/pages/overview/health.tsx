@@ -116,6 +116,8 @@ function Partitions({ cause, cluster }: { cause: PartitionCause; cluster: Cluste
       </a>
     </Fragment>
   ));
+  // Without a controller, the leaders and in-sync replicas in the metadata may be outdated.
+  const isUnknown = cause.state === "under-replicated" && cluster.findings.some(({ code }) => code === "no_controller");
   const more = cause.topic_count - topics.length;
   return (
     <Cause
@@ -127,7 +129,7 @@ function Partitions({ cause, cluster }: { cause: PartitionCause; cluster: Cluste
             {counted(cause.count, "partition")}: {faults.join(" and ") || "too few replicas are assigned"}
             {others}.
           </strong>{" "}
-          {EFFECTS[cause.state]} {remedy(cause)}
+          {isUnknown ? "Without a controller, clients may be affected." : EFFECTS[cause.state]} {remedy(cause)}
         </>
       }
       note={

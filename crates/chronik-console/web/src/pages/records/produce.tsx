@@ -25,6 +25,8 @@ function payload(text: string, format: string, message?: string) {
 export function Produce({ topic, onProduced }: { topic: Topic; onProduced: () => void }): JSX.Element {
   const { registry } = useSession();
   const submit = async (fields: Fields): Promise<string> => {
+    if (fields.text("loading"))
+      throw new Error("the topic's schemas are still loading; check the format, and try again");
     const key = fields.text("key");
     const { partition, offset } = await call("POST /topics/{topic}/records", {
       topic: topic.name,
@@ -50,6 +52,7 @@ function FormWithSubjects({ topic }: { topic: Topic }): JSX.Element {
   return (
     <>
       <Form topic={topic} subjects={data?.items ?? []} />
+      {!data && !error && <input type="hidden" name="loading" value="true" />}
       {error && (
         <Notice tone="warn">
           The topic's schemas are not available. <Message text={error.message} />

@@ -32,6 +32,7 @@ function extend(coverage: Coverage[], page: Page): Coverage[] {
       scanned: union(before?.scanned ?? null, now.scanned),
       remaining: now.remaining ?? before?.remaining ?? null,
       deleted: (before?.deleted ?? 0) + now.deleted,
+      open_transaction: (before?.open_transaction ?? false) || now.open_transaction,
     });
   }
   return [...known.values()];

@@ -51,7 +51,7 @@ function Value({ name, value }: { name: string; value: string | null }): JSX.Ele
   );
 }
 
-function Consequences({ preview: { deletions, warnings } }: { preview: Preview }): JSX.Element {
+function Consequences({ preview: { deletions, warnings, undo } }: { preview: Preview }): JSX.Element {
   const rest = deletions.slice(DELETIONS_SHOWN);
   return (
     <Notice tone="bad">
@@ -75,6 +75,7 @@ function Consequences({ preview: { deletions, warnings } }: { preview: Preview }
             <Message text={warning} />
           </li>
         ))}
+        {undo && <li>{sentence(undo.text)}</li>}
       </ul>
     </Notice>
   );
@@ -195,9 +196,11 @@ export function Settings({ owner, query }: { owner: Owner; query: Query<{ items:
       cell: (setting) => {
         const props = { owner, setting, onDone: query.reload };
         if (setting.read_only) return <span class="muted">read at start</span>;
+        // As in Kafka, the cluster's value of this setting can be changed, but not removed.
+        const canReset = isOwn(setting) && !(setting.name === "min.insync.replicas" && !owner.topic);
         return (
           <>
-            {isOwn(setting) && <Change key="reset" {...props} isReset />}
+            {canReset && <Change key="reset" {...props} isReset />}
             <Change key="edit" {...props} />
           </>
         );

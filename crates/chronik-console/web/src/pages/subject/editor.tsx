@@ -18,6 +18,9 @@ interface Draft {
   references: string;
 }
 
+/** The edited drafts by subject, which outlast their tab. */
+const drafts = new Map<string, Draft>();
+
 function toBody({ type, text, references }: Draft): NewSchema {
   const lines = references.split("\n").filter((line) => line.trim() !== "");
   return {
@@ -40,13 +43,14 @@ export function NewVersion({
   latest?: number;
   reload: () => void;
 }): JSX.Element {
-  const [draft, setDraft] = useState<Draft>();
+  const [draft, setDraft] = useState(drafts.get(name));
   const [verdict, setVerdict] = useState<Response<"POST /subject/check">>();
   const [error, setError] = useState<string>();
   const [isBusy, setBusy] = useState(false);
   const refusal = useRefusal("Register", "register_schema");
   // Only once: a version that another user registers must not replace the draft.
   useEffect(() => {
+    if (draft) return;
     const empty = { type: "AVRO", text: "", references: "" };
     if (latest === undefined) return setDraft(empty);
     call("GET /subject/schema", { name, options: { version: latest } }).then(
@@ -68,6 +72,7 @@ export function NewVersion({
     const { id, version } = await call("POST /subject/versions", { name, body });
     const isKnown = version !== null && latest !== undefined && version <= latest;
     const detail = isKnown ? `Version ${version} already has this schema` : `Registered the schema with id ${id}`;
+    drafts.delete(name);
     dispatchEvent(new CustomEvent(DONE, { detail }));
     reload();
     location.hash = subjectHref(name, "versions", { version: version ?? undefined });
@@ -91,7 +96,9 @@ export function NewVersion({
     value: draft[field],
     disabled: isBusy,
     onInput: (event: { currentTarget: { value: string } }) => {
-      setDraft({ ...draft, [field]: event.currentTarget.value });
+      const edited = { ...draft, [field]: event.currentTarget.value };
+      drafts.set(name, edited);
+      setDraft(edited);
       // The problems stay while they are corrected, but an approval holds only for the checked text.
       if (verdict?.compatible) setVerdict(undefined);
     },

@@ -84,7 +84,7 @@ export function Trim({ topic, onDone }: { topic: Topic; onDone: () => void }): J
       {plan && (
         <>
           <Notice tone={total > 0 ? "bad" : "plain"}>
-            {plan.text ? `${sentence(plan.text)} Only a backup can restore them.` : "No record would be deleted."}
+            {plan.text ? `${sentence(plan.text)} ${sentence(plan.undo.text)}` : "No record would be deleted."}
           </Notice>
           <Table id="trim" rows={plan.items} columns={COLUMNS} empty={null} />
         </>
