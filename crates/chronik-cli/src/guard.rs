@@ -100,6 +100,8 @@ impl Counted {
                 undo: preview.undo,
                 at_risk: preview.at_risk,
             },
+            // The change itself will report that.
+            Err(ClientError::UnknownTopic(_)) => Self::default(),
             Err(error) => Self {
                 lines: vec![format!(
                     "this may delete records, which cannot be counted: {}",

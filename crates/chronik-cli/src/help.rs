@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Operate a cluster",
         &["cluster", "alerts", "client", "apply", "diff", "export"],
     ),
-    ("Protect and move data", &["undo", "remote", "migrate"]),
+    ("Protect and move data", &["remote", "undo", "migrate"]),
     (
         "Secure a cluster",
         &["security", "tls", "user", "acl", "quota"],

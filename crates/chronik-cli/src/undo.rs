@@ -29,7 +29,7 @@ pub(crate) fn command() -> Command {
     let subcommands = [
         Command::new("topic")
             .about("Undo the deletion of a topic, a trim, or a shorter retention")
-            .args([name("Topic name"), id()]),
+            .args([name("Topic name"), id(), yes_flag()]),
         Command::new("group")
             .about("Undo an offset reset, or the deletion of a group or of its offsets")
             .args([name("Group ID; its members rejoin"), id()]),
@@ -53,7 +53,7 @@ pub(crate) fn command() -> Command {
             ),
     ];
     let command = Command::new("undo")
-        .about("List and undo the deletions and offset resets of the last day")
+        .about("List and undo recent deletions and offset resets")
         .after_help("Example: chronik undo topic orders")
         .args_conflicts_with_subcommands(true)
         .subcommands(subcommands.map(cluster::with_json_and_bootstrap));
@@ -98,12 +98,12 @@ pub(crate) async fn run(args: &ArgMatches) -> Outcome {
     let missing = some_of(missing.map(|name| printable(name)));
     if !missing.is_empty() || (entries.is_empty() && (what != "purge" || id.is_some())) {
         let of = if missing.is_empty() {
-            "like that".to_owned()
+            "such change".to_owned()
         } else {
-            format!("of {missing}")
+            format!("change of {missing}")
         };
         return Err(failure(format!(
-            "the trash has no change {of} that this user may undo. It keeps changes for {}, except empty topics and \
+            "the trash has no {of} that this user may undo. It keeps changes for {}, except empty topics and \
              what a disk had no room for. `chronik undo` lists them, and `chronik remote list` shows what a backup has",
             span(Duration::from_millis(trash.kept_ms))
         )));
@@ -119,8 +119,9 @@ pub(crate) async fn run(args: &ArgMatches) -> Outcome {
     undo(args, &client, entry).await?;
     if entries.len() > 1 {
         note(&format!(
-            "`chronik undo` lists {} of it",
-            counted(entries.len() - 1, "earlier change")
+            "`chronik undo` lists {} of {}",
+            counted(entries.len() - 1, "more change"),
+            printable(&entry.name)
         ));
     }
     Ok(())
@@ -155,6 +156,16 @@ fn list(entries: &[TrashEntry]) -> String {
 
 async fn undo(args: &ArgMatches, client: &Client, entry: &TrashEntry) -> Outcome {
     let name = printable(&entry.name);
+    if let Some(warning) = entry.warning.as_ref().filter(|_| entry.merge.is_none()) {
+        let undo = Undo::impossible("compaction deletes for good");
+        let loss = (Loss::SideEffect, Some(&undo));
+        guard::before_loss(
+            args,
+            std::slice::from_ref(warning),
+            loss,
+            "merge the topics",
+        )?;
+    }
     client
         .undo(entry)
         .await
@@ -179,7 +190,7 @@ async fn undo(args: &ArgMatches, client: &Client, entry: &TrashEntry) -> Outcome
         }
         (TrashKind::Group, _) => format!("group {name} has its former offsets again"),
         (TrashKind::Trim | TrashKind::TopicSettings | TrashKind::Defaults, _) => {
-            warnings.push("a group that has skipped these records reads them after `chronik group reset-offsets`".to_owned());
+            warnings.push("if a group has skipped these records, move it back with `chronik group reset-offsets`".to_owned());
             format!("undone for {name}: {}", entry.change)
         }
     };
@@ -233,7 +244,9 @@ async fn await_merge(
             .take_if(|since| client.clock().now().since(*since) > STEP_MAX)
             .is_some()
         {
-            note("this takes long; `chronik cluster events` shows an error as undo_delayed");
+            note(
+                "this is taking a long time; `chronik cluster events` shows an error as undo_delayed",
+            );
         }
         last = Some(merge);
         tokio::time::sleep(POLL).await;

@@ -50,6 +50,8 @@ pub struct TrashEntry {
     pub expires_ms: i64,
     /// For a deleted topic, whether another topic has its name.
     pub is_name_in_use: bool,
+    /// The loss that an undo would cause.
+    pub warning: Option<String>,
     /// Set while an undo appends the records of that topic.
     pub merge: Option<MergeProgress>,
     /// The former offsets of a group, if they were requested.

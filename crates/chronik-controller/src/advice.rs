@@ -28,7 +28,7 @@ impl MetadataImage {
         let mut behind = 0;
         let mut emptied = 0;
         let mut emptied_nodes = BTreeSet::new();
-        let states = self.topics().flat_map(TopicImage::partitions);
+        let states = self.live_topics().flat_map(TopicImage::partitions);
         for (_, state) in states.filter(|(_, state)| state.leader.is_none()) {
             if state
                 .awaited_node()

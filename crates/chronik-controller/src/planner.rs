@@ -280,7 +280,7 @@ impl<'a> Planner<'a> {
                         // A topic that has reached the default factor is protected like one that was created with it.
                         let is_growing = self.image.grows_with_cluster(topic)
                             && partition.replicas.len() < DEFAULT_FACTOR;
-                        topic.name.is_internal() || is_growing
+                        topic.name.is_internal() || is_growing || self.image.is_trashed(topic.id)
                     }
                     Shrink::AllTopics => true,
                 };

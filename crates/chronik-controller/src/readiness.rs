@@ -32,7 +32,7 @@ impl MetadataImage {
         }
         let mut count = 0;
         let mut named = Vec::new();
-        for topic in self.topics() {
+        for topic in self.live_topics() {
             for (id, state) in topic.partitions() {
                 if state.isr.contains(&node)
                     && state.isr.iter().filter(stays).count() < self.min_isr(&topic.name, state)

@@ -81,6 +81,9 @@ const MAX: &str = "9223372036854775807";
 /// All topic configurations, sorted by name.
 #[rustfmt::skip]
 pub const TOPIC_CONFIGS: &[TopicConfig] = &[
+    row(FULL_DISK_RETENTION, CanDelete, Long, "-1", at_least(-1.0), "chronik.log.disk.full.retention.ms",
+        "When a disk is nearly full, the oldest records give way, but none that is younger than this, in milliseconds. \
+         With -1 none does, and writes stop instead. Listed only where it is set."),
     row("chronik.durability", Keeps, Text, "quorum-fsync", OneOf("quorum-fsync|quorum-memory"), "",
         "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in \
          Kafka). Defaults to the cluster's value."),
@@ -107,9 +110,6 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
          and listed only where it is set."),
     row(crate::backup::ENABLED, Keeps, Boolean, "true", Any, "",
         "Whether the topic is backed up to the nodes' chronik.remote.url. Listed only where it is set."),
-    row(FULL_DISK_RETENTION, CanDelete, Long, "-1", at_least(-1.0), "chronik.log.disk.full.retention.ms",
-        "When a disk is nearly full, the oldest records give way, but none that is younger than this, in milliseconds. \
-         With -1 none does, and writes stop instead. Listed only where it is set."),
     row(tiering::STORE, Keeps, Text, "", Any, "",
         "The id of the store that has a tiered topic's evicted records. The cluster sets it. Listed only for a \
          client that names it."),

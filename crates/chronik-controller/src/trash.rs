@@ -1,4 +1,4 @@
-//! The entries of the trash: what was deleted or changed, by whom, and what an undo needs (decision 0054).
+//! The entries of the trash: what was deleted or changed, by whom, and what an undo needs (decision 0065).
 //!
 //! A deleted topic stays an ordinary topic under a [hidden name](hidden_name), and removed records stay in their logs
 //! behind a later start offset. Replication, moves, repairs and the backup therefore know nothing of the trash.
@@ -165,8 +165,8 @@ pub enum OffsetsChange {
 pub enum AlterTrash {
     /// Adds entries of records or offsets, or extends those that have these ids.
     Add(Vec<Entry>),
-    /// Undoes the deletion of a topic or of records.
-    Undo(Uuid),
+    /// Undoes the deletion of a topic or of records. The flag leaves the settings as they are.
+    Undo(Uuid, bool),
     /// Gives up these entries and their data.
     Purge(Vec<Uuid>),
     /// Reports the partitions of an entry whose logs no longer have its records.
@@ -226,6 +226,12 @@ pub fn hidden_name(name: &TopicName, id: TopicId) -> TopicName {
 /// What the hidden names of all topics that had this name begin with.
 pub(crate) fn hidden_prefix(name: &TopicName) -> TopicName {
     name.with_suffix(HIDDEN_INFIX)
+}
+
+/// Whether a name has the form of a hidden one, so that a deletion could need it.
+pub(crate) fn has_hidden_form(name: &str) -> bool {
+    name.rsplit_once(HIDDEN_INFIX)
+        .is_some_and(|(_, id)| id.parse::<Uuid>().is_ok())
 }
 
 /// A quick test that is false for nearly every name that is not hidden.

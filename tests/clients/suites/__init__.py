@@ -5,4 +5,4 @@ from suites import (  # noqa: F401
     kcat, keycloak, late_commit, migration, migration_clients, migration_guide, migration_sources,
     mirror_maker, old_sarama, on_call, on_call_noise, producer_expiry, recreated_topics, registry, registry_moves, sarama, sasl_transcripts,
     providers, security, share_groups, share_order, single_sign_on, stalled_consumers, streams_groups, table_faults, tables, telemetry, testing_packages, tiering, tiering_faults, transaction_misuse, transaction_tool, transactions,
-    validation)
+    undo, validation)

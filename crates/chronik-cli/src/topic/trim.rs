@@ -102,7 +102,18 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     } else {
         super::undo_unless_permanent(args, Undo::of_records(&client).await)
     };
-    if !due.is_empty() {
+    let is_permanent = args.get_flag("permanently") && !is_dry_run;
+    let hides_records = |it: &TrashEntry| it.is_of_topic(&topic) && it.kind != TrashKind::Topic;
+    let mut earlier = Vec::new();
+    if is_permanent && let Ok(trash) = client.trash().await {
+        earlier.extend(trash.entries.into_iter().filter(hides_records));
+        warnings.extend(
+            earlier
+                .iter()
+                .map(|it| format!("this also purges an earlier change: {}", it.change)),
+        );
+    }
+    if !due.is_empty() || !earlier.is_empty() {
         guard::before_loss(
             args,
             &warnings,
@@ -115,9 +126,8 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         .trim(&topic, &due)
         .await
         .map_err(|failed| failure(failed.describe(&topic, &cluster::words(&failed.error))))?;
-    if !due.is_empty() && args.get_flag("permanently") {
-        let is_trim = |it: &TrashEntry| it.kind == TrashKind::Trim && it.name == topic;
-        crate::undo::purge_matching(&client, is_trim).await?;
+    if is_permanent {
+        crate::undo::purge_matching(&client, hides_records).await?;
     } else if !due.is_empty() {
         guard::note_undo(args, &undo, "topic", &topic);
     }

@@ -73,9 +73,17 @@ impl Client {
                 let with_offsets_of = undo;
                 let request = m::DescribeTrashRequest { with_offsets_of };
                 let entries = self.try_any(&request, read).await?.entries;
-                if let Some(former) = entries.into_iter().find_map(|entry| entry.offsets) {
+                if let Some(former) = entries.iter().find_map(|entry| entry.offsets.clone()) {
                     self.restore_offsets(&entry.name, former).await?;
                 }
+                // The cluster takes that commit for a reset, whose entry would make the next undo revert this one.
+                let mut own = self.trash().await?.entries;
+                own.retain(|new| {
+                    new.kind == entry.kind
+                        && new.name == entry.name
+                        && entries.iter().all(|old| old.id != new.id)
+                });
+                self.purge(&own).await?;
             }
             let purge = Vec::new();
             self.alter_trash(m::AlterTrashRequest { undo, purge }).await

@@ -19,6 +19,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             "at_ms": entry.at_ms,
             "expires_ms": entry.expires_ms,
             "is_name_in_use": entry.is_name_in_use,
+            "warning": entry.warning,
             "merge": entry.merge,
         })
     });

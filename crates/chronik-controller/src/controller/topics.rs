@@ -107,6 +107,10 @@ fn create_one(
 ) -> ItemResult<(Vec<MetadataRecord>, CreatedTopic)> {
     let name = TopicName::new(&topic.name)
         .map_err(|why| ApiError::new(ErrorCode::InvalidTopicException, why.to_string()))?;
+    if crate::trash::has_hidden_form(name.as_str()) {
+        let text = "Names that end in '.deleted.' and a topic id are reserved for deleted topics.";
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, text));
+    }
     if image.topic(name.as_str()).is_some() {
         return Err(ApiError::new(
             ErrorCode::TopicAlreadyExists,

@@ -150,7 +150,7 @@ pub(super) fn alter(
             let added = entries.iter().map(|entry| add(image, entry));
             added.collect::<ItemResult<_>>()?
         }
-        AlterTrash::Undo(id) => undo(image, entry(*id)?)?,
+        AlterTrash::Undo(id, keeps_settings) => undo(image, entry(*id)?, *keeps_settings)?,
         AlterTrash::Purge(ids) => {
             let known = ids.iter().filter_map(|id| image.trash_entry(*id));
             let purged = known.map(|entry| purge(image, entry));
@@ -195,10 +195,10 @@ fn add(image: &MetadataImage, new: &Entry) -> ItemResult<MetadataRecord> {
     Ok(with_records(known, kept))
 }
 
-fn undo(image: &MetadataImage, entry: &Entry) -> ItemResult<Records> {
+fn undo(image: &MetadataImage, entry: &Entry, keeps_settings: bool) -> ItemResult<Records> {
     match &entry.item {
         Item::Topic(kept) => undo_topic(image, entry, kept),
-        Item::Records(kept) => undo_records(image, entry, kept),
+        Item::Records(kept) => undo_records(image, entry, kept, keeps_settings),
         // The client has committed the offsets.
         Item::Offsets(_) => Ok(vec![removed(entry.id)]),
     }
@@ -281,7 +281,12 @@ fn give_name(topic: &TopicImage, name: &TopicName, above: Option<LeaderEpoch>) -
     [renamed, marked].into_iter().chain(raised).collect()
 }
 
-fn undo_records(image: &MetadataImage, entry: &Entry, kept: &KeptRecords) -> ItemResult<Records> {
+fn undo_records(
+    image: &MetadataImage,
+    entry: &Entry,
+    kept: &KeptRecords,
+    keeps_settings: bool,
+) -> ItemResult<Records> {
     if kept.is_purged {
         return Err(gone());
     }
@@ -292,7 +297,7 @@ fn undo_records(image: &MetadataImage, entry: &Entry, kept: &KeptRecords) -> Ite
     if kept.ranges.iter().any(is_covered) {
         return refusal("A later change has removed more records. Undo that one first.");
     }
-    let resource = image.resource_of(kept.scope);
+    let resource = image.resource_of(kept.scope).filter(|_| !keeps_settings);
     let settings = kept.settings.iter().filter_map(|(name, value)| {
         Some(MetadataRecord::ConfigChanged {
             resource: resource.clone()?,

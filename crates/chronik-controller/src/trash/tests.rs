@@ -68,7 +68,7 @@ pub(crate) fn requests() -> Vec<AlterTrash> {
     let id = topic(1);
     vec![
         AlterTrash::Add(entries()),
-        AlterTrash::Undo(id.get()),
+        AlterTrash::Undo(id.get(), true),
         AlterTrash::Purge(vec![id.get()]),
         AlterTrash::Release(id.get(), vec![(id, PartitionId::new(2))]),
         AlterTrash::Advance(id, Box::new((merge(), Some(merge())))),

@@ -206,9 +206,10 @@ impl AlterTrash {
                 w.u8(0);
                 w.list(entries.iter(), |w, entry| entry.write(w));
             }
-            Self::Undo(id) => {
+            Self::Undo(id, keeps_settings) => {
                 w.u8(1);
                 w.uuid(*id);
+                w.bool(*keeps_settings);
             }
             Self::Purge(ids) => {
                 w.u8(2);
@@ -231,7 +232,7 @@ impl AlterTrash {
     pub(crate) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match r.u8()? {
             0 => Self::Add(r.list(Entry::read)?),
-            1 => Self::Undo(r.uuid()?),
+            1 => Self::Undo(r.uuid()?, r.bool()?),
             2 => Self::Purge(r.list(Reader::uuid)?),
             3 => Self::Release(r.uuid()?, r.list(read_partition)?),
             4 => Self::Advance(

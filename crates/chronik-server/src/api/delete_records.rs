@@ -231,7 +231,12 @@ async fn hide(
     let mut by_topic = BTreeMap::<TopicId, BTreeMap<_, _>>::new();
     for (partition, start) in trims {
         // Kafka Streams trims its repartition topics as it reads them.
+        // A trim is also the way to give up corrupt records, which the trash would go on reporting.
         if !partition.topic.as_str().ends_with("-repartition")
+            && partition
+                .corrupt_ranges()
+                .iter()
+                .all(|it| it.from >= *start)
             && let Some(range) = partition.range_to_hide(*start)
         {
             let key = partition.key();

@@ -66,13 +66,13 @@ impl Handler for DescribeOperations {
             moves,
             backups: survey.backups(context.node.remote.status(image)),
             opted_out_topics: image
-                .topics()
+                .live_topics()
                 .map(|topic| &topic.name)
                 .filter(|name| !name.is_internal() && !image.is_backed_up(name))
                 .map(|name| Str::from(name.as_str()))
                 .collect(),
             tiered_topics: image
-                .topics()
+                .live_topics()
                 .map(|topic| &topic.name)
                 .filter(|name| image.has_tiering(name))
                 .map(|name| Str::from(name.as_str()))

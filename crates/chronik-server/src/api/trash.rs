@@ -8,11 +8,11 @@ use std::ops::RangeInclusive;
 use chronik_client::trash::{FormerOffsets, MergeProgress, Trash, TrashEntry, TrashKind};
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::trash::{self as stored, Entry, Item, KeptOffsets, Merge, Phase, Scope};
-use chronik_controller::{ApiError, ItemResult, MetadataImage};
+use chronik_controller::{ApiError, ItemResult, MetadataImage, TopicImage};
 use chronik_protocol::generated::{
     AlterTrashRequest, AlterTrashResponse, DescribeTrashRequest, DescribeTrashResponse,
 };
-use chronik_types::{ChronikVersion, ErrorCode, LogIndex, Uuid};
+use chronik_types::{ChronikVersion, ErrorCode, LogIndex, TopicId, Uuid};
 
 use super::{Access, Context, Handled, Handler, message};
 use crate::broker::trash::{ROOM_PERCENT, change, subject, visible_name};
@@ -83,7 +83,7 @@ async fn describe(context: &Context, with_offsets_of: Uuid) -> Trash {
     let is_listed = |entry: &&Entry| {
         let is_gone = match &entry.item {
             Item::Topic(kept) => {
-                kept.merge.is_none() && image.is_merged_away(chronik_types::TopicId::new(entry.id))
+                kept.merge.is_none() && image.is_merged_away(TopicId::new(entry.id))
             }
             Item::Records(kept) => {
                 kept.is_purged || matches!(kept.scope, Scope::Topic(id) if image.is_trashed(id))
@@ -103,6 +103,7 @@ async fn describe(context: &Context, with_offsets_of: Uuid) -> Trash {
         is_name_in_use: entry
             .topic()
             .is_some_and(|it| context.is_name_taken(&image, &it.name)),
+        warning: compaction_warning(&image, entry),
         merge: entry
             .topic()
             .and_then(|it| it.merge.as_ref())
@@ -135,6 +136,21 @@ async fn obstacle(context: &Context, image: &MetadataImage) -> Option<String> {
         format!("node {id} has more than {ROOM_PERCENT} % of the partitions that it may have")
     } else {
         return None;
+    })
+}
+
+/// Warns if a merge would move the records of a topic without compaction into a compacted one.
+fn compaction_warning(image: &MetadataImage, entry: &Entry) -> Option<String> {
+    let newer = image.topic(entry.topic()?.name.as_str())?;
+    let deleted = image.topic_by_id(TopicId::new(entry.id))?;
+    let is_compacted = |topic: &TopicImage| {
+        let policy = image.topic_config(&topic.name, "cleanup.policy");
+        policy.is_some_and(|policy| policy.contains("compact"))
+    };
+    (is_compacted(deleted) && !is_compacted(newer)).then(|| {
+        "the deleted topic is compacted, and the newer one is not; of the newer records, compaction will keep the last \
+         of each key, and none without a key"
+            .to_owned()
     })
 }
 
@@ -215,7 +231,9 @@ async fn alter(context: &Context, request: AlterTrashRequest) -> ItemResult<()> 
         return Err(ApiError::new(ErrorCode::ResourceNotFound, text));
     };
     let change_of_trash = if is_undo {
-        stored::AlterTrash::Undo(first.id)
+        // If the retention has since been raised beyond the former one, the former one would delete records.
+        let keeps_settings = node.shortened_topics(&image, first).next().is_none();
+        stored::AlterTrash::Undo(first.id, keeps_settings)
     } else {
         stored::AlterTrash::Purge(entries.iter().map(|entry| entry.id).collect())
     };

@@ -215,8 +215,10 @@ pub(super) async fn inspect<S: ServedShard>(
 ) -> Option<S> {
     let upto = partition.positions(None).ok()?.high_watermark;
     let mut loaded: Loaded<S> = Loaded::new(settings, partition);
-    if loaded.next > Offset::ZERO {
-        loaded.shard.prefix_removed(loaded.next);
+    // Records in the trash count as removed, because they will be.
+    let start = loaded.next.max(partition.hidden_end());
+    if start > Offset::ZERO {
+        loaded.shard.prefix_removed(start);
     }
     while loaded.next < upto && clock.now() < deadline {
         let (taken, result) = loaded.step(partition, upto, false).await;

@@ -225,7 +225,7 @@ impl Remote {
         let mut names = BTreeSet::new();
         if self.node.controller.current_leader() == Some(self.node.config.node_id) {
             let backup_state = self.backup_state.lock();
-            let topics = image.topics().filter(|topic| {
+            let topics = image.live_topics().filter(|topic| {
                 image.is_backed_up(&topic.name)
                     && backup_state.cataloged.get(&topic.id) != Some(&topic.partition_count())
             });

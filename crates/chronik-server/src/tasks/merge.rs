@@ -201,7 +201,7 @@ impl Step<'_> {
                     .sum();
                 if left > LAST_OFFSETS && next.sources.len() < ROUNDS_MAX {
                     next.sources.push(ends);
-                } else {
+                } else if Box::pin(self.have_transactions_ended()).await? {
                     next.phase = Phase::Paused;
                 }
             }

@@ -58,6 +58,7 @@ mod tls;
 mod traffic;
 mod transactions;
 mod txn_commands;
+mod undo;
 mod unenforced;
 mod verify;
 mod wire;

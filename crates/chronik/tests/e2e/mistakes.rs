@@ -218,9 +218,9 @@ fn a_deletion_that_the_filesystem_refuses_stops_no_node() {
     chattr("+i");
     let node = start();
     for command in [
-        "topic trim trimmed --offset 2",
-        "topic trim locked --offset 2",
-        "topic delete deleted",
+        "topic trim trimmed --offset 2 --permanently --yes",
+        "topic trim locked --offset 2 --permanently --yes",
+        "topic delete deleted --permanently --yes",
     ] {
         node.run(command, "");
         node.wait_for_line("refuses a deletion");

@@ -42,6 +42,12 @@ fn readmes_commands_work_as_written() {
 }
 
 #[test]
+fn the_commands_of_the_guide_to_undoing_mistakes_work_as_written() {
+    let outputs = run_commands("docs/undo.md");
+    assert_eq!(outputs.last().unwrap(), "first order\n", "{outputs:?}");
+}
+
+#[test]
 fn the_commands_of_the_guide_to_share_groups_work_as_written() {
     let outputs = run_commands("docs/share-groups.md");
     let consumed: Vec<_> = outputs

@@ -99,7 +99,7 @@ async fn the_registry_creates_and_protects_its_topic_and_keeps_its_ids_through_a
 
     let owns = "schema registry owns _schemas";
     assert_refused(&node, "topic delete _schemas --force", owns);
-    assert_refused(&node, "topic alter _schemas --partitions 2", owns);
+    assert_refused(&node, "topic alter _schemas --partitions 2 --yes", owns);
     assert_refused(
         &node,
         "config set --topic _schemas cleanup.policy=delete",

@@ -26,7 +26,11 @@ fn describe(node: &Node) -> serde_json::Value {
 async fn retention_empties_an_idle_topic_and_describe_announces_the_deletion() {
     let dir = data_dir();
     let file = dir.path().join("chronik.toml");
-    std::fs::write(&file, "\"log.retention.check.interval.ms\" = 200\n").unwrap();
+    std::fs::write(
+        &file,
+        "\"log.retention.check.interval.ms\" = 200\n\"chronik.trash.ms\" = 0\n",
+    )
+    .unwrap();
     let node = Node::start_with(
         &dir.path().join("data"),
         &["--config", file.to_str().unwrap()],
@@ -49,6 +53,7 @@ async fn retention_empties_an_idle_topic_and_describe_announces_the_deletion() {
             "t",
             "--config",
             "retention.ms=1",
+            "--yes",
             "--bootstrap",
         ])
         .arg(&node.kafka)

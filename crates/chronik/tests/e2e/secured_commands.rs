@@ -5,6 +5,7 @@ mod connecting;
 mod guards;
 mod schemas;
 mod security_check;
+mod undo;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;

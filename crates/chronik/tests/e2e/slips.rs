@@ -119,7 +119,10 @@ fn records_with_old_timestamps_stay_for_the_retention_after_their_arrival() {
         "a\n".repeat(100)
     );
     node.run("topic alter backfill -c retention.ms=1 --yes", "");
-    node.find_line("event=\"retention\" topic=backfill");
+    node.run("undo purge backfill --yes", "");
+    crate::backup::until("the records are deleted", || {
+        node.run("consume backfill --from-beginning", "").is_empty()
+    });
 }
 
 #[test]

@@ -104,7 +104,7 @@ async fn survives_being_full(disk: &Filesystem) {
     produce_when_freed(&connection, "t").await;
 
     let (node, connection) = crash(node, disk, end + 2, true).await;
-    let (code, output) = node.command(&["topic", "delete", "t"]);
+    let (code, output) = node.command(&["topic", "delete", "t", "--yes"]);
     assert_eq!(code, Some(0), "{output}");
     produce_when_freed(&connection, "other").await;
     assert_eq!(node.terminate(), Some(0));

@@ -18,6 +18,7 @@ export const trash = object({
       at_ms: integer,
       expires_ms: integer,
       is_name_in_use: about("Whether a newer topic has the name of a deleted one.", boolean),
+      warning: about("The loss that an undo would cause.", maybeString),
       merge: about(
         "Set while the records of that topic are appended.",
         nullable(

@@ -12,7 +12,7 @@ import { Time } from "../ui/time";
 
 type Change = Item<"GET /trash">;
 
-const REREAD = "A group that has skipped these records reads them after a reset of its offsets.";
+const REREAD = "If a group has skipped them, reset its offsets.";
 const EFFECTS: Record<Change["kind"], string> = {
   topic: "The topic comes back with its records, settings and groups' offsets.",
   trim: `The records come back. ${REREAD}`,
@@ -31,12 +31,23 @@ function UndoButton({ change, onDone }: { change: Change; onDone: () => void }):
     return change.is_name_in_use ? `Merging the topics named ${change.name}` : `Undone: ${subject(change)}`;
   };
   return (
-    <Action label="Undo" title={`${subject(change)}: undo this change?`} kind="link" submit={submit}>
+    <Action
+      label="Undo"
+      title={`${subject(change)}: undo this change?`}
+      kind="link"
+      confirm={change.warning ? change.name : undefined}
+      submit={submit}
+    >
       <p>{EFFECTS[change.kind]}</p>
       {change.is_name_in_use && (
         <Notice tone="warn">
           A newer topic has this name. Its records will follow the older ones, its producers pause briefly, and groups
           rejoin at translated offsets.
+        </Notice>
+      )}
+      {change.warning && (
+        <Notice tone="bad">
+          <Message text={change.warning} />
         </Notice>
       )}
     </Action>

@@ -1,7 +1,7 @@
 //! Keeps the positions that a reset or a deletion takes from a group: in the trash, as an event, and in the audit log.
 //!
 //! Kafka has no request for a reset. A tool commits without being a member, and so does a consumer that assigns its own
-//! partitions. Such a commit counts as a reset if it comes from an admin client, moves an offset back, or is for a
+//! partitions. Such a commit counts as a reset if it comes from Java's admin client or from Chronik's tools, moves an offset back, or is for a
 //! group that has had members.
 
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl FormerOffsets {
         let before = |key: &Key| former.offsets.get(key).map(|(offset, _)| *offset);
         let is_changed = |key: &Key| new.get(key).is_some_and(|new| before(key) != Some(*new));
         let client = context.client_id.as_deref().unwrap_or_default();
-        let is_tool = client.contains("admin") || client.starts_with("chronik");
+        let is_tool = client.starts_with("adminclient") || client.starts_with("chronik");
         let moves_back = new.iter().any(|(key, new)| before(key) > Some(*new));
         if !(is_tool || moves_back || former.has_protocol) {
             return;
@@ -66,17 +66,17 @@ impl FormerOffsets {
                 && entry.author.user == context.principal.as_str()
                 && kept.change == OffsetsChange::Reset
         };
-        let is_undo = |(_, kept): (&Entry, &KeptOffsets)| {
-            let same = |(key, new)| kept.offsets.get(key).map(|(offset, _)| offset) == Some(new);
-            new.iter().all(same)
-        };
         if !is_tool && of_group().any(is_repeated) {
             return;
         }
-        let is_kept = !of_group().any(is_undo);
-        let is_changed = |_: &str, key: &Key| is_changed(key);
-        let change = OffsetsChange::Reset;
-        keep(context, self.lost(&image, change, is_changed), is_kept).await;
+        let mut lost = self.lost(&image, OffsetsChange::Reset, |_, key| is_changed(key));
+        // A committed offset of -1 means that the group has none, so an undo can also take back a first commit.
+        for kept in lost.iter_mut().filter(|kept| !kept.is_share_group) {
+            let first = new.keys().filter(|key| before(key).is_none());
+            kept.offsets
+                .extend(first.map(|key| (*key, (Offset::new(-1), String::new()))));
+        }
+        keep(context, lost).await;
     }
 
     /// Keeps the offsets for which `is_deleted` holds.
@@ -87,7 +87,7 @@ impl FormerOffsets {
         is_deleted: impl Fn(&str, &Key) -> bool,
     ) {
         let lost = self.lost(&context.node.image(), change, is_deleted);
-        keep(context, lost, true).await;
+        keep(context, lost).await;
     }
 
     fn lost(
@@ -116,9 +116,9 @@ impl FormerOffsets {
     }
 }
 
-async fn keep(context: &Context, lost: Vec<KeptOffsets>, is_kept: bool) {
+async fn keep(context: &Context, lost: Vec<KeptOffsets>) {
     lost.iter().for_each(|kept| log(context, kept));
-    let Some(author) = context.author().filter(|_| is_kept && !lost.is_empty()) else {
+    let Some(author) = context.author().filter(|_| !lost.is_empty()) else {
         return;
     };
     let entries = lost.into_iter().map(|kept| Entry {

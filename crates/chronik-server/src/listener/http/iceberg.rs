@@ -61,8 +61,12 @@ impl TableViewer for Viewer {
                 .then(|| name.to_owned())
         };
         match only {
-            Some(name) => image.topic(name).and_then(visible).into_iter().collect(),
-            None => image.topics().filter_map(visible).collect(),
+            Some(name) => image
+                .live_topic(name)
+                .and_then(visible)
+                .into_iter()
+                .collect(),
+            None => image.live_topics().filter_map(visible).collect(),
         }
     }
 

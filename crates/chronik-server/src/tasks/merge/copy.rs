@@ -15,6 +15,8 @@ use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId};
 
 use super::Step;
 
+/// The polls of 15 s, which leave time for the last records within the longest pause.
+const TRANSACTION_POLLS: usize = 75;
 const BATCH_BYTES: usize = 64 << 10;
 /// The records that are sent together.
 const REQUEST_BYTES: usize = 4 << 20;
@@ -172,9 +174,9 @@ impl Step<'_> {
         &self,
         topic: &TopicImage,
         spec: OffsetSpec,
+        isolation: IsolationLevel,
     ) -> Result<Vec<Offset>, ClientError> {
         let all: Vec<_> = topic.partitions().map(|(id, _)| (id, spec)).collect();
-        let isolation = IsolationLevel::ReadCommitted;
         let found = self
             .client
             .list_offsets_with(topic.name.as_str(), &all, isolation)
@@ -185,12 +187,33 @@ impl Step<'_> {
     }
 
     pub(super) async fn starts(&self, topic: &TopicImage) -> Result<Vec<Offset>, ClientError> {
-        self.offsets(topic, OffsetSpec::Earliest).await
+        self.offsets(topic, OffsetSpec::Earliest, IsolationLevel::ReadCommitted)
+            .await
     }
 
     /// The last stable offsets.
     pub(super) async fn stable_ends(&self, topic: &TopicImage) -> Result<Vec<Offset>, ClientError> {
-        self.offsets(topic, OffsetSpec::Latest).await
+        self.offsets(topic, OffsetSpec::Latest, IsolationLevel::ReadCommitted)
+            .await
+    }
+
+    /// Whether the transactions that are open in the newer topic end soon. A pause of the producers lasts until they do.
+    pub(super) async fn have_transactions_ended(&self) -> Result<bool, ClientError> {
+        let ends = self
+            .offsets(
+                self.newer,
+                OffsetSpec::Latest,
+                IsolationLevel::ReadUncommitted,
+            )
+            .await?;
+        for _ in 0..TRANSACTION_POLLS {
+            let stable = self.stable_ends(self.newer).await?;
+            if stable.iter().zip(&ends).all(|(stable, end)| stable >= end) {
+                return Ok(true);
+            }
+            tokio::time::sleep(super::POLL).await;
+        }
+        Ok(false)
     }
 
     /// The log end offsets. Only a leader that has closed its partition to clients reports one.

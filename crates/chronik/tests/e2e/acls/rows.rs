@@ -570,6 +570,9 @@ fn cluster_apis(t: &mut Table) {
     // DescribeTables returns no authorization error; it only omits tables, and this node has none. `tables.rs` tests
     // the rights for this API.
     t.add(0, &[], m::DescribeTablesRequest::default());
+    // These two omit the changes of other users. `secured_commands/undo.rs` tests that.
+    t.add(0, &[], m::DescribeTrashRequest::default());
+    t.add(0, &[], m::AlterTrashRequest::default());
     t.add(
         0,
         &[topic(Describe)],

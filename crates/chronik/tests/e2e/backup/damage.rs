@@ -82,7 +82,7 @@ fn damaged_chunks_cost_only_their_offsets_and_leave_topics_that_take_writes() {
     site.fill_slowly("orders", &["a", "b", "c", "d", "e"]);
     site.fill("intact", "x\n");
     site.source.run(
-        "topic alter orders --config cleanup.policy=compact,delete",
+        "topic alter orders --config cleanup.policy=compact,delete --yes",
         "",
     );
     site.backed_up();

@@ -204,9 +204,9 @@ fn records_that_are_trimmed_at_once_are_in_the_backup() {
     site.fill("orders", "a\nb\n");
     site.source.run("topic trim orders --all", "");
     site.backed_up();
-    let manifest = files(&site.store, "/manifests/").pop().unwrap();
-    let name = manifest.file_name().unwrap().to_str().unwrap();
-    let trimmed: i64 = name.split('-').nth(2).unwrap().parse().unwrap();
+    let trash: serde_json::Value =
+        serde_json::from_str(&site.source.run("undo --json", "")).unwrap();
+    let trimmed = trash["changes"][0]["at_ms"].as_i64().unwrap();
     site.restore(&format!("orders --at {}", trimmed - 1));
     assert_eq!(read(&site.target, "orders"), "0=a 1=b");
 }

@@ -241,7 +241,7 @@ fn a_repair_of_a_compacted_log_brings_back_no_deleted_key() {
     );
     node.run("produce t --json", r#"{"key":"deleted","value":null}"#);
     node.run("remote status --wait 40s", "");
-    node.run("topic alter t -c min.compaction.lag.ms=0", "");
+    node.run("topic alter t -c min.compaction.lag.ms=0 --yes", "");
     let read = |node: &Node| node.run("consume t --from-beginning -e --show-key", "");
     until("the tombstone is removed", || {
         node.run("produce t -K :", "filler:1\n");

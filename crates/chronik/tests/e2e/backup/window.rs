@@ -35,9 +35,10 @@ fn deleted_records_and_topics_leave_the_store_after_the_window() {
     );
     site.restore("gone --as before");
     site.source.run(
-        "config set --cluster chronik.remote.restore.window.ms=1000",
+        "config set --cluster chronik.remote.restore.window.ms=1000 --yes",
         "",
     );
+    site.source.run("undo purge --all --yes", "");
     assert_eq!(site.backed_up()["restore_window_ms"], 1_000);
     let id = &files(&site.store, "/id/")[0];
     let topics = id.ancestors().nth(2).unwrap().join("topics");
@@ -90,7 +91,8 @@ fn a_topic_lost_in_a_disk_rollback_is_never_deleted_from_the_store() {
     until("a catalog is written", || {
         files(&site.store, "/catalog/").last() > catalogs.last()
     });
-    site.source.run("topic delete deleted", "");
+    site.source
+        .run("topic delete deleted --permanently --yes", "");
     until("the deleted topic is swept", || {
         files(&site.store, "/chunks/").len() < 2
     });

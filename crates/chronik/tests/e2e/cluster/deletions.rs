@@ -56,7 +56,7 @@ async fn until_deleted_on(connection: &Connection) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn success_of_a_deletion_waits_for_slow_replicas_and_other_partitions_do_not() {
     // The long session timeout keeps the paused broker from being fenced.
-    let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
+    let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\nchronik.trash.ms = 0\n");
     let leader = cluster.controller(1).await;
     let [paused, other] = cluster.others(leader);
     let connection = cluster.connect(leader).await;

@@ -251,7 +251,7 @@ chronik start --data-dir data --listen 127.0.0.1:9092 --http 127.0.0.1:9080 \
 chronik cluster status --wait-healthy 60s
 chronik topic create orders --partitions 6
 printf 'a:old\nb:old\n' | chronik produce orders -K :
-chronik topic delete orders
+chronik topic delete orders --permanently --yes
 printf 'a:new\nb:new\n' | chronik produce orders -K :
 chronik cluster status
 fails chronik remote restore orders >advice 2>&1

@@ -22,7 +22,8 @@ fn group(node: &Node, args: &[&str]) -> (Option<i32>, String) {
 fn group_json(node: &Node, args: &[&str]) -> Value {
     let (code, text) = group(node, &[args, &["--json"]].concat());
     assert_eq!(code, Some(0), "{text}");
-    serde_json::from_str(&text).unwrap()
+    // Notes on standard error may follow.
+    serde_json::from_str(text.lines().next().unwrap()).unwrap()
 }
 
 /// Whether a line has these cells and no others.

@@ -263,6 +263,8 @@ fn a_denied_command_names_the_missing_permission() {
         chronik: not authorized for describe on group g: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --group g` (GROUP_AUTHORIZATION_FAILED)
         [exit 1]
         $ group delete g
+        chronik: warning: this deletes the committed offsets of g
+        this can be undone for 24 h
         chronik: not authorized for describe on group g: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --group g` (GROUP_AUTHORIZATION_FAILED)
         [exit 1]
         $ config set --cluster log.retention.ms=1

@@ -103,9 +103,10 @@ async fn a_node_with_a_shorter_retention_than_the_others_deletes_nothing() {
         .await;
     kcat::assert_holds(&cluster.address(1), "kept", 0..900);
 
-    cluster
-        .node(1)
-        .run("config set --cluster log.retention.ms=1 --yes", "");
+    cluster.node(1).run(
+        "config set --cluster log.retention.ms=1 chronik.trash.ms=0 --yes",
+        "",
+    );
     cluster
         .until_logged(1, "event=\"retention\" topic=kept")
         .await;
