@@ -7,6 +7,7 @@ use chronik_client::each_node::Topics;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
 use chronik_controller::table;
 use chronik_deletions::{Preview, Undo, affects_topics};
+use chronik_types::ErrorCode;
 use chronik_types::words::{counted, shell_word};
 use clap::ArgMatches;
 
@@ -100,8 +101,6 @@ impl Counted {
                 undo: preview.undo,
                 at_risk: preview.at_risk,
             },
-            // The change itself will report that.
-            Err(ClientError::UnknownTopic(_)) => Self::default(),
             Err(error) => Self {
                 lines: vec![format!(
                     "this may delete records, which cannot be counted: {}",
@@ -198,7 +197,9 @@ pub(crate) async fn preview_settings(
         match client.validate_configs(target, changes).await {
             // The broker rejects the change as invalid. Skip the preview, because applying the change will fail with
             // the same error.
-            Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
+            Err(error @ ClientError::Refused { code, .. })
+                if !error.is_retriable() || code == ErrorCode::UnknownTopicOrPartition =>
+            {
                 return Ok(Preview::default());
             }
             validated => validated?,

@@ -200,8 +200,8 @@ async fn undo(args: &ArgMatches, client: &Client, entry: &TrashEntry) -> Outcome
 
 fn merge_warnings(merge: &MergeProgress) -> Vec<String> {
     let starts = merge.newer_from.iter().enumerate();
-    let starts =
-        some_of(starts.map(|(partition, offset)| format!("{offset} in partition {partition}")));
+    let starts = starts.map(|(partition, offset)| format!("{offset} in partition {partition}"));
+    let starts = starts.collect::<Vec<_>>().join(", ");
     let mut warnings = vec![format!(
         "restart the consumers that assign their own partitions or store their own offsets. An offset from before the \
          deletion is still right. Replace a later one by the offset at which the newer records begin: {starts}"
@@ -209,7 +209,12 @@ fn merge_warnings(merge: &MergeProgress) -> Vec<String> {
     if !merge.lagging_groups.is_empty() {
         warnings.push(format!(
             "these groups had unread older records, and so get some newer ones again: {}",
-            some_of(merge.lagging_groups.iter().map(shell_word))
+            merge
+                .lagging_groups
+                .iter()
+                .map(shell_word)
+                .collect::<Vec<_>>()
+                .join(", ")
         ));
     }
     warnings

@@ -51,6 +51,7 @@ mod settings;
 pub mod slips;
 pub mod steered;
 mod target_cluster;
+pub mod undo;
 pub mod variants;
 mod watch;
 mod world;

@@ -34,6 +34,8 @@ pub enum Scenario {
     Mistakes,
     /// [`crate::slips`]
     Slips,
+    /// [`crate::undo`]
+    Undo,
     /// [`liveness`]
     Liveness,
     /// [`liveness::comparison`]
@@ -62,6 +64,7 @@ impl Scenario {
             Self::LostTail => "lost-tail",
             Self::Mistakes => "mistakes",
             Self::Slips => "slips",
+            Self::Undo => "undo",
             Self::Liveness => "liveness",
             Self::Comparison => "comparison",
             Self::Flapping => "flapping",
@@ -86,6 +89,7 @@ impl Scenario {
             Self::LostTail => damage::lost_tail::run(seed, level),
             Self::Mistakes => damage::mistakes::run(seed, level),
             Self::Slips => crate::slips::run(seed, level),
+            Self::Undo => crate::undo::run(seed, level),
             Self::Liveness => liveness::run(seed, level),
             Self::Comparison => liveness::comparison::run(seed, level),
             Self::Flapping => liveness::flapping(seed, level),

@@ -104,6 +104,7 @@ pub const CASES: &[Case] = &[
     case("clock-jump-trusted", BrokenVariant::ClockJumpTrusted, Scenario::Slips, 20),
     case("own-retention-decides", BrokenVariant::OwnRetentionDecides, Scenario::Slips, 20),
     case("own-security-decides", BrokenVariant::OwnSecurityDecides, Scenario::Slips, 20),
+    case("merge-skips-unread", BrokenVariant::MergeSkipsUnread, Scenario::Undo, 40),
     case("arrival-ignored", BrokenVariant::ArrivalIgnored, Scenario::Slips, 20),
     case("empty-replica-elected", BrokenVariant::EmptyReplicaElected, Scenario::Slips, 20),
     case("late-end-txn-served", BrokenVariant::LateEndTxnServed, Transactions, 60),

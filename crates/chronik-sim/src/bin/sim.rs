@@ -15,8 +15,8 @@ use chronik_sim::{Report, Scenario, parallel};
 use tracing::Level;
 
 const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | \
-                     flipped-bits | damage | matrix | mistakes | all-mistakes | lost-tail | slips | liveness | \
-                     comparison | \
+                     flipped-bits | damage | matrix | mistakes | all-mistakes | lost-tail | slips | undo | \
+                     liveness | comparison | \
                      flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] \
                      [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
@@ -35,6 +35,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   mistakes      one mistake of an operator only; each seed is a cell of a second matrix
   all-mistakes  all cells of that second matrix
   slips         a wrong clock, a node with other settings, a backfill, a missing volume and a cut-off leader only
+  undo          deletions, trims and short retentions that are undone beside faults only
   lost-tail     a disk that loses its last writes in a power cut of all nodes only
   liveness      three or five nodes, of which a minority has faults that never end, only
   comparison    the same faults with stepping aside on and off only
@@ -162,6 +163,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
             Scenario::LostTail,
             Scenario::Mistakes,
             Scenario::Slips,
+            Scenario::Undo,
             Scenario::Liveness,
             Scenario::Comparison,
         ],
@@ -196,6 +198,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
                 seeds = Some(1..=chronik_sim::damage::mistakes::CELLS);
             }
             "slips" => options.scenarios = vec![Scenario::Slips],
+            "undo" => options.scenarios = vec![Scenario::Undo],
             "lost-tail" => options.scenarios = vec![Scenario::LostTail],
             "liveness" => options.scenarios = vec![Scenario::Liveness],
             "flapping" => options.scenarios = vec![Scenario::Flapping],

@@ -100,6 +100,13 @@ fn one_slip_under_default_settings_costs_no_record_seeds_1_to_20() {
     }
 }
 
+#[test]
+fn an_undo_beside_faults_loses_and_repeats_no_record_seeds_1_to_12() {
+    for seed in seeds(2, 1..=12) {
+        assert_clean("undo", seed, &chronik_sim::undo::run(seed, Level::INFO));
+    }
+}
+
 /// Asserts that the first two seeds pass. A full run checks all the given seeds, and then continues with further seeds
 /// until each of the rare events listed below has occurred. A fixed list of seeds would not do, because any timing
 /// change affects which seeds produce these events.

@@ -161,7 +161,7 @@ fn trimming_retention_and_disabling_tiering_delete_evicted_records_permanently()
     site.restart_with(&site.store.clone());
     assert_eq!(read(&site.source, "orders"), "1=b 2=c");
     site.source
-        .run("topic alter orders --config retention.ms=1", "");
+        .run("topic alter orders --config retention.ms=1 --yes", "");
     until("retention deletes them", || {
         described(&site.source, "orders")["start_offset"] == 3
     });
@@ -192,7 +192,8 @@ fn trimming_retention_and_disabling_tiering_delete_evicted_records_permanently()
         assert!(code == Some(1) && text.contains(reason), "{text}");
     }
     let off = "--config remote.storage.enable=false --config remote.log.delete.on.disable=true";
-    site.source.run(&format!("topic alter orders {off}"), "");
+    site.source
+        .run(&format!("topic alter orders {off} --yes"), "");
     site.source
         .run("topic alter orders --config remote.storage.enable=true", "");
     site.source.run("produce orders", "e\n");

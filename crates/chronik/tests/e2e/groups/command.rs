@@ -147,7 +147,10 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     assert_eq!(committed(&connection, "billing", "read").await, 5);
 
     let deleted = group(&node, &["delete", "billing"]);
-    assert_eq!(deleted, (Some(0), "deleted group billing\n".to_owned()));
+    assert!(
+        deleted.0 == Some(0) && deleted.1.starts_with("deleted group billing\n"),
+        "{deleted:?}"
+    );
     assert_eq!(group_json(&node, &["list"]), json!([]));
     assert_eq!(committed(&connection, "billing", "read").await, -1);
     for verb in ["describe", "delete"] {

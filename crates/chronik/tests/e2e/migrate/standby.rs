@@ -201,7 +201,7 @@ fn the_way_back_deletes_a_key_whose_tombstone_is_gone() {
     write(source, "kept", json!("old"));
     pair.succeeds("promote state --idle 0");
     let eager = "--config delete.retention.ms=0 --config segment.ms=50 --config min.cleanable.dirty.ratio=0";
-    target.run(&format!("topic alter state {eager}"), "");
+    target.run(&format!("topic alter state {eager} --yes"), "");
     write(target, "gone", Value::Null);
     until("the tombstone is removed", || {
         write(target, "tick", json!("t"));
