@@ -25,7 +25,7 @@ pub(crate) fn confirm(plan: &str, verb: &str) -> Outcome {
     prompt("This cannot be undone. ", verb)
 }
 
-/// The failure of a command that needs a confirmation, and has nobody to ask.
+/// The failure of a command that needs a confirmation, and has no terminal.
 pub(crate) fn unconfirmed() -> Failure {
     let stream = if io::stdin().is_terminal() {
         "error"

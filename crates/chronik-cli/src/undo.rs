@@ -114,7 +114,7 @@ pub(crate) async fn run(args: &ArgMatches) -> Outcome {
     // A merge in progress is resumed before anything else.
     let entry = entries
         .iter()
-        .find(|it| it.merge.is_some())
+        .find(|entry| entry.merge.is_some())
         .unwrap_or(&entries[0]);
     undo(args, &client, entry).await?;
     if entries.len() > 1 {
@@ -141,7 +141,7 @@ fn list(entries: &[TrashEntry]) -> String {
         let until = entry
             .merge
             .as_ref()
-            .map_or_else(|| time(entry.expires_ms), |it| it.step.clone());
+            .map_or_else(|| time(entry.expires_ms), |merge| merge.step.clone());
         vec![
             subject,
             entry.change.clone(),
@@ -190,7 +190,11 @@ async fn undo(args: &ArgMatches, client: &Client, entry: &TrashEntry) -> Outcome
         }
         (TrashKind::Group, _) => format!("group {name} has its former offsets again"),
         (TrashKind::Trim | TrashKind::TopicSettings | TrashKind::Defaults, _) => {
-            warnings.push("if a group has skipped these records, move it back with `chronik group reset-offsets`".to_owned());
+            warnings.push(
+                "if a group has skipped these records, move it back with \
+                 `chronik group reset-offsets`"
+                    .to_owned(),
+            );
             format!("undone for {name}: {}", entry.change)
         }
     };
@@ -231,8 +235,8 @@ async fn await_merge(
         let entries = client.trash().await.map_err(cluster::explain)?.entries;
         let Some(merge) = entries
             .into_iter()
-            .find(|it| it.id == entry.id)
-            .and_then(|it| it.merge)
+            .find(|listed| listed.id == entry.id)
+            .and_then(|listed| listed.merge)
         else {
             break;
         };
@@ -272,7 +276,7 @@ async fn purge(args: &ArgMatches, client: &Client, entries: &[TrashEntry]) -> Ou
     if !entries.is_empty() {
         let lines = entries
             .iter()
-            .map(|it| format!("{} ({})", printable(&it.name), it.change));
+            .map(|entry| format!("{} ({})", printable(&entry.name), entry.change));
         let effect = format!("this purges {}", some_of(lines));
         let undo = Undo::impossible("the data is deleted for good");
         guard::before_loss(args, &[effect], (Loss::Intended, Some(&undo)), "purge them")?;

@@ -72,7 +72,8 @@ pub struct Merge {
     pub sources: Vec<Vec<Offset>>,
     /// For each round, an offset in each partition of the deleted topic. The first are its ends at the deletion.
     pub targets: Vec<Vec<Offset>>,
-    /// The groups that have unread older records and finished newer ones. One offset cannot express both.
+    /// The groups that have unread older records and finished newer ones. One offset cannot express both. Until
+    /// [`Phase::Rejoining`] has ended, these are instead the groups that were running before it removed their members.
     pub lagging: Vec<String>,
 }
 

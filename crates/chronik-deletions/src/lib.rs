@@ -263,7 +263,7 @@ pub async fn growth_harm(client: &Client, name: &str, topic: &Topic) -> Option<S
     let configs = client.describe_topic_configs(name).await.ok()?;
     let policy = configs
         .into_iter()
-        .find(|it| it.name == "cleanup.policy")?
+        .find(|config| config.name == "cleanup.policy")?
         .value?;
     list(&policy).find(|item| *item == "compact")?;
     let topics = Topics::from([(name.to_owned(), topic.clone())]);

@@ -149,7 +149,8 @@ impl Forecast {
         let largest = self.largest().filter(|(name, _)| name != topic);
         let finding = |culprit: &str| {
             let cause = format!(
-                "the disk of node {node} will be full in about {}: {} MiB are left, and {culprit} by {:.0} MiB an hour{}",
+                "the disk of node {node} will be full in about {}: {} MiB are left, \
+                 and {culprit} by {:.0} MiB an hour{}",
                 span(left),
                 usable >> 20,
                 growth.rate * 3_600_000.0 / f64::from(1 << 20),
@@ -160,7 +161,7 @@ impl Forecast {
             let finding = Finding::new(code::DISK_FILLING, Subject::node(node), cause);
             largest
                 .into_iter()
-                .fold(finding, |it, (name, _)| it.in_topic(name))
+                .fold(finding, |finding, (name, _)| finding.in_topic(name))
                 .since(since)
                 .as_note_if(is_doubtful)
         };
@@ -209,7 +210,7 @@ impl Forecast {
         Some(
             fastest
                 .into_iter()
-                .fold(finding, |it, name| it.in_topic(name))
+                .fold(finding, |finding, name| finding.in_topic(name))
                 .as_note_if(true),
         )
     }

@@ -219,7 +219,11 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         for (id, change) in &delta.topics {
             if change.name.as_str() != S::TOPIC {
                 let name = Str::from(change.name.as_str());
-                if let Some(former) = change.former_name.as_ref().filter(|it| **it != change.name) {
+                if let Some(former) = change
+                    .former_name
+                    .as_ref()
+                    .filter(|name| **name != change.name)
+                {
                     renamed.push((former.as_str().into(), *id, name.clone()));
                 }
                 if change.deleted {

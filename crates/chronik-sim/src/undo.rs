@@ -126,7 +126,7 @@ fn run_steps(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
         ));
     }
     if let Some(number) = shop.repeated.get()
-        && !shop.was_lagging.get()
+        && !recorder.has_noted(0, "undo_repeats_records")
     {
         recorder.violation(format_args!(
             "I27: the group got finished record {number} again"
@@ -159,9 +159,9 @@ fn err_and_undo(
     }
     inject(nodes, before)?;
     let image = nodes.until_healthy()?;
-    let is_kept = image
-        .trash()
-        .any(|it| it.topic().is_some() || it.records().is_some_and(|kept| !kept.is_purged));
+    let is_kept = image.trash().any(|entry| {
+        entry.topic().is_some() || entry.records().is_some_and(|kept| !kept.is_purged)
+    });
     if !is_kept && before != Fault::FullDisk {
         return Err(Stuck("I27: the trash has lost the mistake".to_owned()));
     }

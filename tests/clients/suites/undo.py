@@ -20,7 +20,7 @@ from suites.tiering_faults import OWN_NODES
 TOPIC = "orders"
 SILENT = logging.Logger("clients", logging.CRITICAL + 1)
 # The group protocol, and whether the producers create the deleted topic again, as they do by default.
-CASES = {"recreated": ("classic", True), "recreated_consumer_protocol": ("consumer", True), "missing": ("classic", False)}
+CASES = {"recreated": ("classic", True), "recreated_kip848": ("consumer", True), "missing": ("classic", False)}
 Events = list[tuple[str, str]]
 
 
@@ -73,7 +73,7 @@ def repeated(events: Events) -> list[str]:
     return again
 
 
-@test("undo.under_running_clients", RECORDS, ["java", "javac"], 400, each=list(CASES), long=True, **OWN_NODES)
+@test("undo.under_running_clients", RECORDS, ["java", "javac"], 400, each=list(CASES), **OWN_NODES)
 def under_running_clients(context: Context, case: str) -> None:
     """Kafka's admin client deletes the topic, a node is replaced, and one command undoes the deletion."""
     protocol, is_recreated = CASES[case]

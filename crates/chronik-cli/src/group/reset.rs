@@ -153,7 +153,9 @@ async fn finish(args: &ArgMatches, client: &Client, group: &str, plan: &ResetPla
         execute(client, group, plan).await?;
     }
     let is_moved = |planned: &chronik_client::PlannedOffset| {
-        planned.committed.is_some_and(|it| it != planned.offset)
+        planned
+            .committed
+            .is_some_and(|committed| committed != planned.offset)
     };
     if plan.offsets.values().any(is_moved) {
         let undo = chronik_deletions::Undo::of_offsets(client).await;

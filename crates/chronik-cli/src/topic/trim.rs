@@ -103,14 +103,15 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         super::undo_unless_permanent(args, Undo::of_records(&client).await)
     };
     let is_permanent = args.get_flag("permanently") && !is_dry_run;
-    let hides_records = |it: &TrashEntry| it.is_of_topic(&topic) && it.kind != TrashKind::Topic;
+    let hides_records =
+        |entry: &TrashEntry| entry.is_of_topic(&topic) && entry.kind != TrashKind::Topic;
     let mut earlier = Vec::new();
     if is_permanent && let Ok(trash) = client.trash().await {
         earlier.extend(trash.entries.into_iter().filter(hides_records));
         warnings.extend(
             earlier
                 .iter()
-                .map(|it| format!("this also purges an earlier change: {}", it.change)),
+                .map(|entry| format!("this also purges an earlier change: {}", entry.change)),
         );
     }
     if !due.is_empty() || !earlier.is_empty() {
@@ -128,6 +129,11 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         .map_err(|failed| failure(failed.describe(&topic, &cluster::words(&failed.error))))?;
     if is_permanent {
         crate::undo::purge_matching(&client, hides_records).await?;
+        if trims.iter().any(|trim| trim.to < trim.end) {
+            output::note(
+                "the deleted records of a segment stay in its file, unreadable, until it has no others",
+            );
+        }
     } else if !due.is_empty() {
         guard::note_undo(args, &undo, "topic", &topic);
     }

@@ -125,7 +125,7 @@ impl Client {
         }
         let all: Vec<_> = commits
             .iter()
-            .map(|(at, it)| (at, it.offset, &*it.metadata))
+            .map(|(at, commit)| (at, commit.offset, &*commit.metadata))
             .collect();
         let mut attempts = 0;
         loop {
@@ -151,7 +151,9 @@ impl Client {
         if !is_share_group {
             return self.commit_offsets(group, commits).await;
         }
-        let offsets = commits.iter().map(|(at, it)| (at.clone(), it.offset));
+        let offsets = commits
+            .iter()
+            .map(|(at, commit)| (at.clone(), commit.offset));
         self.set_share_group_offsets(group, &offsets.collect_btree())
             .await
     }

@@ -110,6 +110,42 @@ test("records are deleted before a time or an offset, after a count and the topi
   await tab.click("Cancel");
 });
 
+test("the Undo page brings back a deleted topic, also if its name is in use again", async () => {
+  await hourly("refunds", 4);
+  await tab.go("topics/refunds/configuration");
+  await tab.click("Delete topic");
+  await tab.sees("This can be undone for 24 h");
+  await tab.submit({ confirm: "refunds" });
+  await tab.sees("Deleted topic refunds");
+  await hourly("refunds", 2);
+  await page.keyboard.type("gu");
+  assert.match(await row("Topic refunds").innerText(), /topic deleted.*User:admin/s);
+  await tab.shoot("undo");
+  await row("Topic refunds").getByRole("button", { name: "Undo" }).click();
+  await tab.sees("A newer topic has this name");
+  await tab.submit();
+  await tab.sees("begin: 4 in partition 0");
+  await row("Topic refunds").waitFor({ state: "detached" });
+  assert.equal((await listed("refunds"))?.records, 6);
+});
+
+test("a retention needs a unit, and min.insync.replicas needs as many nodes", async () => {
+  await tab.go("topics");
+  await tab.click("Create topic");
+  await tab.submit({ name: "slip", "retention.ms": "3" });
+  await tab.sees("needs a unit");
+  await tab.submit({ "retention.ms": "3d", configs: "retention.ms=5" });
+  await tab.sees("is set twice");
+  await tab.click("Cancel");
+  await tab.go("settings/cluster?q=min.insync.replicas");
+  await row(/^min.insync.replicas/)
+    .getByRole("button", { name: "Edit" })
+    .click();
+  await tab.submit({ value: "5" });
+  await tab.sees("more than the 3 nodes");
+  await tab.click("Cancel");
+});
+
 test("a shorter retention says what it deletes, and a longer one asks nothing", async () => {
   await tab.go("topics/invoices/configuration?q=retention.ms");
   const edit = () =>

@@ -172,7 +172,7 @@ fn add(image: &MetadataImage, new: &Entry) -> ItemResult<MetadataRecord> {
         };
         let (last, kept) = image
             .kept_records(topic)
-            .max_by_key(|(it, _)| it.author.at)?;
+            .max_by_key(|(entry, _)| entry.author.at)?;
         let age = new.author.at.as_millis() - last.author.at.as_millis();
         let is_trim = added.settings.is_empty() && kept.settings.is_empty() && !kept.is_purged;
         (is_trim && last.author.user == new.author.user && age < TRIMS_JOIN_MS).then_some(last)
@@ -292,7 +292,12 @@ fn undo_records(
     }
     let is_covered = |(key, range): (&(TopicId, PartitionId), &crate::trash::HiddenRange)| {
         let mut others = image.kept_records(key.0);
-        others.any(|(_, other)| other.ranges.get(key).is_some_and(|it| it.to > range.to))
+        others.any(|(_, other)| {
+            other
+                .ranges
+                .get(key)
+                .is_some_and(|later| later.to > range.to)
+        })
     };
     if kept.ranges.iter().any(is_covered) {
         return refusal("A later change has removed more records. Undo that one first.");
@@ -313,7 +318,10 @@ fn purge(image: &MetadataImage, entry: &Entry) -> ItemResult<Records> {
         Item::Topic(_) => {
             let id = TopicId::new(entry.id);
             // A merge can be given up for as long as the clients use the newer topic.
-            if image.merge_of(id).is_some_and(|it| it.phase.has_name()) {
+            if image
+                .merge_of(id)
+                .is_some_and(|merge| merge.phase.has_name())
+            {
                 check_not_merging(image, image.topic_by_id(id).ok_or_else(gone)?)?;
             }
             destroy(image, id)

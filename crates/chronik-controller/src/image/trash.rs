@@ -75,7 +75,10 @@ impl MetadataImage {
     #[must_use]
     pub fn name_before_deletion(&self, id: TopicId) -> Option<&TopicName> {
         let kept = self.trash_entry(id.get())?.topic()?;
-        let is_back = kept.merge.as_ref().is_some_and(|it| it.phase.has_name());
+        let is_back = kept
+            .merge
+            .as_ref()
+            .is_some_and(|merge| merge.phase.has_name());
         (!is_back).then_some(&kept.name)
     }
 
@@ -88,7 +91,10 @@ impl MetadataImage {
     /// Whether this is the hidden name of a topic in the trash.
     #[must_use]
     pub fn is_hidden_name(&self, name: &str) -> bool {
-        may_be_hidden(name) && self.topic(name).is_some_and(|it| self.is_trashed(it.id))
+        may_be_hidden(name)
+            && self
+                .topic(name)
+                .is_some_and(|topic| self.is_trashed(topic.id))
     }
 
     /// A topic by name, unless it is in the trash.

@@ -57,7 +57,7 @@ impl ControllerRequest {
             }
             Self::DeleteTopics(request) => {
                 w.list(request.topics.iter(), |w, topic| topic.write(w));
-                author.iter().for_each(|it| it.write(&mut w));
+                author.iter().for_each(|author| author.write(&mut w));
             }
             Self::AlterTrash(request) => request.write(&mut w),
             Self::CreatePartitions(request) => {
@@ -67,7 +67,7 @@ impl ControllerRequest {
             Self::IncrementalAlterConfigs(request) => {
                 w.list(request.resources.iter(), |w, resource| resource.write(w));
                 w.bool(request.validate_only);
-                author.iter().for_each(|it| it.write(&mut w));
+                author.iter().for_each(|author| author.write(&mut w));
             }
             Self::AlterClientQuotas(request) => request.write(&mut w),
             Self::AllocateProducerIds { node, broker_epoch } => {

@@ -200,9 +200,13 @@ impl GroupShard {
                 if leave
                     .members
                     .iter()
-                    .all(|it| it.reason.as_deref() == Some(OFFSETS_RESTORED)) =>
+                    .all(|member| member.reason.as_deref() == Some(OFFSETS_RESTORED)) =>
             {
-                for member in leave.members.iter().filter_map(|it| it.member.clone()) {
+                for member in leave
+                    .members
+                    .iter()
+                    .filter_map(|leaving| leaving.member.clone())
+                {
                     let kind = Kind::Session(member);
                     self.shared.arm(&leave.group, kind, now.instant);
                 }

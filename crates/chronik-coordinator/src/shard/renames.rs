@@ -51,8 +51,12 @@ impl Renames {
 
     /// Fails with an error that clients retry while offsets of the group may be missing or be overwritten.
     pub(super) fn check(&self, group: &Str) -> Result<(), ErrorCode> {
-        let returns = self.after_marker.iter().filter(|it| it.is_return());
-        let is_moving = self.due.iter().chain(returns).any(|it| it.group == *group);
+        let returns = self.after_marker.iter().filter(|rename| rename.is_return());
+        let is_moving = self
+            .due
+            .iter()
+            .chain(returns)
+            .any(|rename| rename.group == *group);
         if is_moving {
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else {
@@ -84,7 +88,9 @@ impl GroupShard {
             let names = group.offsets.topics();
             let names = names.chain(pending.map(|key| key.topic.as_str()));
             let names = names.chain(arriving.get(&group.id).into_iter().flatten().copied());
-            let names: BTreeSet<_> = names.filter(|it| by_name.contains_key(it)).collect_btree();
+            let names: BTreeSet<_> = names
+                .filter(|name| by_name.contains_key(name))
+                .collect_btree();
             renames.extend(names.into_iter().map(|from| Rename {
                 group: group.id.clone(),
                 id: by_name[from].0,
@@ -103,7 +109,10 @@ impl GroupShard {
         for group in self.groups.values() {
             for topic in group.offsets.topics() {
                 let mut last = None;
-                let ids = group.offsets.of(topic).filter_map(|(_, it)| it.topic_id);
+                let ids = group
+                    .offsets
+                    .of(topic)
+                    .filter_map(|(_, offset)| offset.topic_id);
                 let ids = ids.filter(|id| last.replace(*id) != Some(*id));
                 let moved = ids.filter(|id| name_of(*id).is_some_and(|name| name != topic));
                 found.extend(moved.map(|id| (&group.id, topic, id)));
@@ -111,7 +120,9 @@ impl GroupShard {
         }
         let pending = self.shared.pending_offsets.iter();
         found.extend(
-            pending.filter_map(|(key, it)| Some((&key.group, key.topic.as_str(), it.topic_id?))),
+            pending.filter_map(|(key, offset)| {
+                Some((&key.group, key.topic.as_str(), offset.topic_id?))
+            }),
         );
         let renames = found.into_iter().filter_map(|(group, from, id)| {
             Some(Rename {
@@ -144,23 +155,26 @@ impl GroupShard {
                     .renames
                     .after_marker
                     .iter()
-                    .any(|it| it.group == rename.group)
+                    .any(|waiting| waiting.group == rename.group)
             {
                 self.renames.after_marker.push(rename);
                 continue;
             }
-            let moving = group.offsets.of(&rename.from).filter(|(_, it)| is_own(it));
+            let moving = group
+                .offsets
+                .of(&rename.from)
+                .filter(|(_, offset)| is_own(offset));
             for (partition, offset) in moving.take(TOMBSTONES_MAX).collect::<Vec<_>>() {
                 let present = group.offsets.get(&rename.to, partition);
-                let is_copied = present.is_some_and(|it| it.topic_id == Some(rename.id));
+                let is_copied = present.is_some_and(|present| present.topic_id == Some(rename.id));
                 let moved = Committed {
                     // The offset must not expire because no member subscribes to the hidden name.
                     committed_at: now.wall,
                     topic_id: Some(rename.id),
                     ..offset
                 };
-                let [from, to] =
-                    [&rename.from, &rename.to].map(|it| offsets::key(&rename.group, it, partition));
+                let [from, to] = [&rename.from, &rename.to]
+                    .map(|name| offsets::key(&rename.group, name, partition));
                 let shared = &mut self.shared;
                 let fits = (is_copied
                     || shared.record_if_it_fits(encoding::offset(&to, &moved.to_value())))

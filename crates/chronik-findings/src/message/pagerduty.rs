@@ -1,7 +1,7 @@
 //! Events for PagerDuty's Events API v2.
 //!
 //! Findings with the same code that start together share one incident, which is resolved when the last of them ends. A
-//! finding that starts later or gets worse has a new incident, because an event for an open one notifies nobody.
+//! finding that starts later or gets worse has a new incident, because an event for an open one sends no page.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -236,7 +236,7 @@ async fn hide(
             && partition
                 .corrupt_ranges()
                 .iter()
-                .all(|it| it.from >= *start)
+                .all(|corrupt| corrupt.from >= *start)
             && let Some(range) = partition.range_to_hide(*start)
         {
             let key = partition.key();

@@ -8,14 +8,14 @@ use std::ops::RangeInclusive;
 use chronik_client::trash::{FormerOffsets, MergeProgress, Trash, TrashEntry, TrashKind};
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::trash::{self as stored, Entry, Item, KeptOffsets, Merge, Phase, Scope};
-use chronik_controller::{ApiError, ItemResult, MetadataImage, TopicImage};
+use chronik_controller::{ApiError, ItemResult, MetadataImage};
 use chronik_protocol::generated::{
     AlterTrashRequest, AlterTrashResponse, DescribeTrashRequest, DescribeTrashResponse,
 };
 use chronik_types::{ChronikVersion, ErrorCode, LogIndex, TopicId, Uuid};
 
 use super::{Access, Context, Handled, Handler, message};
-use crate::broker::trash::{ROOM_PERCENT, change, subject, visible_name};
+use crate::broker::trash::{ROOM_PERCENT, change, compaction_warning, subject, visible_name};
 
 const TIMEOUT_MS: i32 = 20_000;
 
@@ -100,18 +100,13 @@ async fn describe(context: &Context, with_offsets_of: Uuid) -> Trash {
         user: entry.author.user.clone(),
         at_ms: entry.author.at.as_millis(),
         expires_ms: entry.author.at.as_millis().saturating_add(kept_ms),
-        is_name_in_use: entry
-            .topic()
-            .is_some_and(|it| context.is_name_taken(&image, &it.name)),
+        is_name_in_use: matches!(&entry.item, Item::Topic(kept) if context.is_name_taken(&image, &kept.name)),
         warning: compaction_warning(&image, entry),
-        merge: entry
-            .topic()
-            .and_then(|it| it.merge.as_ref())
-            .map(|it| progress(context, it)),
+        merge: image.merge_of(TopicId::new(entry.id)).map(|merge| progress(context, merge)),
         offsets: entry
             .offsets()
             .filter(|_| entry.id == with_offsets_of)
-            .map(|it| offsets(&image, it)),
+            .map(|kept| offsets(&image, kept)),
     });
     let mut entries: Vec<_> = entries.collect();
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.at_ms));
@@ -139,21 +134,6 @@ async fn obstacle(context: &Context, image: &MetadataImage) -> Option<String> {
     })
 }
 
-/// Warns if a merge would move the records of a topic without compaction into a compacted one.
-fn compaction_warning(image: &MetadataImage, entry: &Entry) -> Option<String> {
-    let newer = image.topic(entry.topic()?.name.as_str())?;
-    let deleted = image.topic_by_id(TopicId::new(entry.id))?;
-    let is_compacted = |topic: &TopicImage| {
-        let policy = image.topic_config(&topic.name, "cleanup.policy");
-        policy.is_some_and(|policy| policy.contains("compact"))
-    };
-    (is_compacted(deleted) && !is_compacted(newer)).then(|| {
-        "the deleted topic is compacted, and the newer one is not; of the newer records, compaction will keep the last \
-         of each key, and none without a key"
-            .to_owned()
-    })
-}
-
 fn kind(entry: &Entry) -> TrashKind {
     match &entry.item {
         Item::Topic(_) => TrashKind::Topic,
@@ -178,12 +158,14 @@ fn progress(context: &Context, merge: &Merge) -> MergeProgress {
         Phase::CatchingUp => "letting groups finish the older records",
     };
     let old_ends = merge.targets.first().into_iter().flatten();
-    let may_describe =
-        |group: &&String| context.may(AclOperation::Describe, Resource::group(group));
+    let is_shown = |group: &&String| {
+        merge.phase != Phase::Rejoining
+            && context.may(AclOperation::Describe, Resource::group(group))
+    };
     MergeProgress {
         step: step.to_owned(),
         newer_from: old_ends.map(|end| end.get()).collect(),
-        lagging_groups: merge.lagging.iter().filter(may_describe).cloned().collect(),
+        lagging_groups: merge.lagging.iter().filter(is_shown).cloned().collect(),
     }
 }
 
@@ -221,7 +203,7 @@ async fn alter(context: &Context, request: AlterTrashRequest) -> ItemResult<()> 
     };
     let entries = ids.iter().filter_map(|id| image.trash_entry(*id));
     let entries: Vec<_> = entries
-        .filter(|it| is_clients(context, &image, it))
+        .filter(|entry| is_clients(context, &image, entry))
         .collect();
     if entries.is_empty() && !is_undo {
         return Ok(());

@@ -6,8 +6,8 @@ use chronik_controller::trash::{Entry, Item, KeptRecords, OffsetsChange, Scope};
 use chronik_controller::{MetadataImage, TopicImage};
 use chronik_settings::broker::BrokerSettings;
 use chronik_settings::topic::retention;
-use chronik_types::TopicId;
 use chronik_types::words::counted;
+use chronik_types::{TopicId, TopicName};
 
 use super::Broker;
 
@@ -125,7 +125,10 @@ pub(crate) fn change(image: &MetadataImage, entry: &Entry) -> String {
 }
 
 fn removal(kept: &KeptRecords) -> String {
-    let lengths = kept.ranges.values().map(|it| it.to.get() - it.from.get());
+    let lengths = kept
+        .ranges
+        .values()
+        .map(|range| range.to.get() - range.from.get());
     let records = counted(usize::try_from(lengths.sum::<i64>()).unwrap_or(0), "record");
     let former = kept
         .settings
@@ -146,4 +149,32 @@ pub(crate) fn log_purge(image: &MetadataImage, entry: &Entry, cause: &str) {
         cause,
         "a change can no longer be undone"
     );
+}
+
+/// Warns if a merge would move the records of a topic without compaction into a compacted one.
+pub(crate) fn compaction_warning(image: &MetadataImage, entry: &Entry) -> Option<String> {
+    let newer = image.topic(entry.topic()?.name.as_str())?;
+    let deleted = image.topic_by_id(TopicId::new(entry.id))?;
+    let is_compacted = |topic: &TopicImage| {
+        let policy = image.topic_config(&topic.name, "cleanup.policy");
+        policy.is_some_and(|policy| policy.contains("compact"))
+    };
+    (is_compacted(deleted) && !is_compacted(newer)).then(|| {
+        "the deleted topic is compacted, and the newer one is not; of the newer records, compaction will keep the last \
+         of each key, and none without a key"
+            .to_owned()
+    })
+}
+
+/// Whether the offsets of a topic are worth keeping. A migration moves those of an importing topic all the time.
+pub(crate) fn has_own_offsets(image: &MetadataImage, id: TopicId) -> bool {
+    image
+        .topic_by_id(id)
+        .is_some_and(|topic| !image.is_importing(&topic.name))
+}
+
+/// Whether only topics in the trash have this name.
+pub(crate) fn is_only_in_trash(image: &MetadataImage, name: &str) -> bool {
+    image.topic(name).is_none()
+        && TopicName::new(name).is_ok_and(|name| image.trashed_topics(&name).next().is_some())
 }

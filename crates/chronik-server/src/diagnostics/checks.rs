@@ -134,7 +134,7 @@ impl Diagnostics {
             partition.add_usage(now, usage);
             let gives_way = image
                 .topic_by_id(topic)
-                .and_then(|it| full_disk_retention_ms(&image, &node.config, it));
+                .and_then(|topic| full_disk_retention_ms(&image, &node.config, topic));
             usage.retention_ms = usage.retention_ms.into_iter().chain(gives_way).min();
             if !partition.is_compacted() {
                 let offsets = partition.log_offsets();

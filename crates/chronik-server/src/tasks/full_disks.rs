@@ -79,7 +79,7 @@ fn free(node: &Broker, image: &MetadataImage, short: NodeId, mut wanted: u64) {
         let (size, due) = topics.entry(topic.id).or_default();
         for (id, _) in topic
             .partitions()
-            .filter(|(_, it)| it.replicas.contains(&short))
+            .filter(|(_, state)| state.replicas.contains(&short))
         {
             let Ok(partition) = node.replicas.get(topic.id, id) else {
                 continue;

@@ -52,7 +52,7 @@ pub(crate) async fn run(node: Arc<Broker>, access: Arc<dyn NodeAccess>) {
         let image = Arc::clone(&images.borrow_and_update());
         let merging = image
             .trash()
-            .filter(|it| it.topic().is_some_and(|it| it.merge.is_some()));
+            .filter(|entry| entry.topic().is_some_and(|kept| kept.merge.is_some()));
         for id in merging.map(|entry| TopicId::new(entry.id)) {
             if running.insert(id) {
                 merges.push(Box::pin(finish(&node, &access, id)));
@@ -147,21 +147,23 @@ async fn advance(node: &Broker, id: TopicId, before: &Merge, after: Option<Merge
     let is_last = after.is_none();
     let request = AlterTrash::Advance(id, Box::new((before.clone(), after)));
     match node.submit(request, TIMEOUT_MS).await {
-        Ok(Ok(())) if is_last && !before.lagging.is_empty() => tracing::warn!(
-            event = "undo_repeats_records",
-            topic = node
-                .image()
-                .topic_by_id(id)
-                .map(|topic| topic.name.as_str()),
-            groups = names(
-                &before
-                    .lagging
-                    .iter()
-                    .map(String::as_str)
-                    .collect::<Vec<_>>()
-            ),
-            "groups had unread records of the deleted topic, and will process some newer records again"
-        ),
+        Ok(Ok(())) if is_last && before.phase != Phase::Rejoining && !before.lagging.is_empty() => {
+            tracing::warn!(
+                event = "undo_repeats_records",
+                topic = node
+                    .image()
+                    .topic_by_id(id)
+                    .map(|topic| topic.name.as_str()),
+                groups = names(
+                    &before
+                        .lagging
+                        .iter()
+                        .map(String::as_str)
+                        .collect::<Vec<_>>()
+                ),
+                "groups had unread records of the deleted topic, and will process some newer records again"
+            )
+        }
         Ok(Ok(())) => {}
         Ok(Err(_)) | Err(_) => tokio::time::sleep(POLL).await,
     }
@@ -207,7 +209,7 @@ impl Step<'_> {
             }
             Phase::Paused => match self.final_ends(self.newer).await? {
                 Some(ends) if Some(&ends) == next.sources.last() => {
-                    Box::pin(self.let_groups_finish(&ends)).await?;
+                    next.lagging = Box::pin(self.let_groups_finish(&ends)).await?;
                     next.phase = Phase::Rejoining;
                 }
                 ends => next.sources.extend(ends),

@@ -233,7 +233,7 @@ fn markers_for_trash(
                     topic: trashed.name.clone(),
                     partition: *partition,
                 };
-                if let Some(leader) = trashed.partition(*partition).and_then(|it| it.leader) {
+                if let Some(leader) = trashed.partition(*partition).and_then(|state| state.leader) {
                     let markers = by_leader.entry(leader).or_default();
                     markers.push((marker, vec![hidden]));
                 }

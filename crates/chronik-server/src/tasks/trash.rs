@@ -112,8 +112,8 @@ impl Janitor {
                     .into_iter()
                     .flat_map(TopicImage::partitions);
                 let held = partitions.filter_map(|(partition, _)| replicas.get(id, partition).ok());
-                held.fold((0, 0), |(bytes, count), it| {
-                    (bytes + it.size_bytes(), count + 1)
+                held.fold((0, 0), |(bytes, count), replica| {
+                    (bytes + replica.size_bytes(), count + 1)
                 })
             }
             Item::Records(kept) => {
@@ -147,7 +147,7 @@ impl Janitor {
         }
         for entry in image
             .trash()
-            .filter(|it| it.records().is_some_and(|kept| kept.is_purged))
+            .filter(|entry| entry.records().is_some_and(|kept| kept.is_purged))
         {
             bytes = bytes.saturating_sub(self.share(image, entry).0);
         }
@@ -182,7 +182,10 @@ impl Janitor {
     async fn delete_purged_records(&mut self, image: &MetadataImage) {
         let node = &self.node;
         let mut has_purged = false;
-        for (entry, kept) in image.trash().filter_map(|it| Some((it, it.records()?))) {
+        for (entry, kept) in image
+            .trash()
+            .filter_map(|entry| Some((entry, entry.records()?)))
+        {
             has_purged |= kept.is_purged;
             let is_gone = |(topic, id): &(TopicId, _), to| {
                 let Ok(partition) = node.replicas.get(*topic, *id) else {
@@ -222,7 +225,7 @@ impl Janitor {
             .as_millis();
         let kept = node
             .trash_time()
-            .map(|it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX));
+            .map(|time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
         let is_expired = |entry: &&Entry| {
             kept.is_none_or(|ms| entry.author.at.as_millis().saturating_add(ms) <= now)
         };
@@ -249,7 +252,7 @@ impl Janitor {
         let blocking = entries
             .iter()
             .copied()
-            .filter(|it| blocks_a_drain(image, it));
+            .filter(|entry| blocks_a_drain(image, entry));
         self.purge(
             image,
             blocking.collect(),
@@ -307,8 +310,8 @@ fn blocks_a_drain(image: &MetadataImage, entry: &Entry) -> bool {
         .topic_by_id(TopicId::new(entry.id))
         .filter(|_| !draining.is_empty());
     let mut partitions = topic.into_iter().flat_map(TopicImage::partitions);
-    partitions.any(|(_, it)| {
-        it.leader.is_none() && it.replicas.iter().all(|node| draining.contains(node))
+    partitions.any(|(_, state)| {
+        state.leader.is_none() && state.replicas.iter().all(|node| draining.contains(node))
     })
 }
 
@@ -323,7 +326,7 @@ pub(super) async fn hide_expired(node: &Broker, now: Timestamp) {
         let mut ranges = BTreeMap::new();
         for topic in node
             .shortened_topics(&image, entry)
-            .filter(|it| done.insert(it.id))
+            .filter(|topic| done.insert(topic.id))
         {
             let limits = retention(&image, &node.config, &topic.name);
             for (id, _) in topic.partitions() {

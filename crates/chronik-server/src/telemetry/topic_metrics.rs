@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_log::Appended;
@@ -159,7 +159,7 @@ impl Traffic {
 #[derive(Debug, Default)]
 pub(crate) struct TopicTraffic {
     /// A topic in the trash is not reported, because a newer topic may have its name.
-    pub(crate) is_trashed: std::sync::atomic::AtomicBool,
+    pub(crate) is_trashed: AtomicBool,
     produced_records: AtomicU64,
     produced_bytes: AtomicU64,
     fetched_bytes: AtomicU64,

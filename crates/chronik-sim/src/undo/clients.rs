@@ -40,8 +40,6 @@ pub(super) struct Shop {
     finished: RefCell<BTreeSet<u64>>,
     /// A record that was delivered after it was finished.
     pub(super) repeated: Cell<Option<u64>>,
-    /// Whether a merge has ended by reporting that the running group gets records again.
-    pub(super) was_lagging: Cell<bool>,
     sent: Cell<u64>,
 }
 
@@ -88,7 +86,6 @@ impl Shop {
             delivered: RefCell::default(),
             finished: RefCell::default(),
             repeated: Cell::default(),
-            was_lagging: Cell::default(),
             sent: Cell::default(),
         }
     }
@@ -198,7 +195,12 @@ impl Shop {
                 };
                 let records = records?;
                 let Some(last) = records.last() else { continue };
-                for number in records.iter().map(number) {
+                let numbers: Vec<_> = records.iter().map(number).collect();
+                self.recorder.note(format_args!(
+                    "the consumer gets {numbers:?} at {position} of partition {}",
+                    partition.1
+                ));
+                for number in numbers {
                     self.delivered.borrow_mut().insert(number);
                     if self.finished.borrow().contains(&number)
                         && self.acknowledged.borrow().get(&number) == Some(&false)
@@ -251,21 +253,15 @@ impl Shop {
     /// Undoes the changes in the trash until `is_done` is set.
     pub(super) async fn undo(self: Rc<Self>, is_done: Rc<Cell<bool>>) {
         self.retry(async |client| {
-            let mut is_lagging = false;
             while !is_done.get() {
                 let entries = client.trash().await?.entries;
-                if let Some(entry) = entries.iter().find(|it| it.kind != TrashKind::Group) {
-                    match &entry.merge {
-                        Some(merge) => {
-                            is_lagging = merge.lagging_groups.iter().any(|it| it == RUNNING)
-                        }
-                        None if is_done.get() => {}
-                        None => client.undo(entry).await?,
-                    }
+                let newest = entries.iter().find(|entry| entry.kind != TrashKind::Group);
+                if let Some(entry) = newest.filter(|entry| entry.merge.is_none() && !is_done.get())
+                {
+                    client.undo(entry).await?;
                 }
                 sleep(PAUSE).await;
             }
-            self.was_lagging.set(self.was_lagging.get() || is_lagging);
             Ok(())
         })
         .await;

@@ -33,7 +33,7 @@ fn kept(node: &Node) -> Vec<String> {
     let list = json(node, "undo");
     let changes = list["changes"].as_array().unwrap().iter();
     changes
-        .map(|it| it["name"].as_str().unwrap().to_owned())
+        .map(|change| change["name"].as_str().unwrap().to_owned())
         .collect()
 }
 

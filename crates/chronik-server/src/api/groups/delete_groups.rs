@@ -46,7 +46,9 @@ impl Handler for DeleteGroups {
         }
         log_deleted(&context, &results);
         let deleted = results.iter().filter(|result| result.error_code == 0);
-        let deleted: BTreeSet<&str> = deleted.map(|it| it.group_id.as_str()).collect_btree();
+        let deleted: BTreeSet<&str> = deleted
+            .map(|result| result.group_id.as_str())
+            .collect_btree();
         let change = OffsetsChange::GroupDeleted;
         Box::pin(former.keep_deleted(&context, change, |group, _| deleted.contains(group))).await;
         DeleteGroupsResponse {

@@ -1,8 +1,8 @@
 //! Keeps the positions that a reset or a deletion takes from a group: in the trash, as an event, and in the audit log.
 //!
 //! Kafka has no request for a reset. A tool commits without being a member, and so does a consumer that assigns its own
-//! partitions. Such a commit counts as a reset if it comes from Java's admin client or from Chronik's tools, moves an offset back, or is for a
-//! group that has had members.
+//! partitions. Such a commit counts as a reset if it comes from Java's admin client or from Chronik's tools,
+//! moves an offset back, or is for a group that has had members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use chronik_protocol::Str;
 use chronik_types::{Offset, PartitionId, TopicId};
 
 use super::super::Context;
+use crate::broker::trash::has_own_offsets;
 use crate::metadata::change_log::names;
 
 /// For this long, further commits of a client that is no admin tool are not kept.
@@ -49,7 +50,9 @@ impl FormerOffsets {
         };
         let image = context.node.image();
         let of_group = || {
-            let kept = image.trash().filter_map(|it| Some((it, it.offsets()?)));
+            let kept = image
+                .trash()
+                .filter_map(|entry| Some((entry, entry.offsets()?)));
             kept.filter(|(_, kept)| kept.group == group.as_str())
         };
         let before = |key: &Key| former.offsets.get(key).map(|(offset, _)| *offset);
@@ -96,15 +99,9 @@ impl FormerOffsets {
         change: OffsetsChange,
         is_lost: impl Fn(&str, &Key) -> bool,
     ) -> Vec<KeptOffsets> {
-        // A migration moves the offsets of an importing topic all the time.
-        let is_own = |id| {
-            image
-                .topic_by_id(id)
-                .is_some_and(|it| !image.is_importing(&it.name))
-        };
         let lost = self.0.iter().map(|(group, former)| {
             let mut offsets = former.offsets.clone();
-            offsets.retain(|key, _| is_lost(group, key) && is_own(key.0));
+            offsets.retain(|key, _| is_lost(group, key) && has_own_offsets(image, key.0));
             KeptOffsets {
                 group: group.to_string(),
                 is_share_group: former.is_share_group,

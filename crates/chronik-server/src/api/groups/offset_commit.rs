@@ -112,7 +112,7 @@ pub(super) fn resolve(
     let is_swapped = |id| {
         image
             .merge_of(id)
-            .is_some_and(|it| it.phase == Phase::Rejoining)
+            .is_some_and(|merge| merge.phase == Phase::Rejoining)
     };
     let mut known = Vec::new();
     let mut topics = Vec::new();

@@ -26,6 +26,7 @@ use chronik_types::{ErrorCode, PartitionId, Uuid};
 use super::super::access::TopicKey;
 use super::super::{Access, Context, Handled, Handler};
 use super::{ask, expect_reply};
+use crate::broker::trash::is_only_in_trash;
 
 pub(in crate::api) struct OffsetFetch;
 
@@ -92,7 +93,15 @@ async fn fetch(
         Ok(require_stable) => require_stable,
         Err(code) => return refused(context, requested, code),
     };
-    let image = context.node.image();
+    let mut image = context.node.image();
+    let is_in_trash = |topic: &OffsetFetchRequestTopics| is_only_in_trash(&image, &topic.name);
+    // The client may know of an undo before this node does, and would reset its position if it got no offset.
+    if requested.topics.iter().flatten().any(is_in_trash) {
+        if !context.node.wait_for_read_barrier().await {
+            return refused(context, requested, ErrorCode::CoordinatorLoadInProgress);
+        }
+        image = context.node.image();
+    }
     let by_id = context.version >= FIRST_VERSION_WITH_IDS;
     let mut unknown = Vec::new();
     let mut awaits_restore = false;

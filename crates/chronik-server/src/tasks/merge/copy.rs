@@ -197,7 +197,7 @@ impl Step<'_> {
             .await
     }
 
-    /// Whether the transactions that are open in the newer topic end soon. A pause of the producers lasts until they do.
+    /// Whether the open transactions of the newer topic end soon. A pause of the producers lasts until they do.
     pub(super) async fn have_transactions_ended(&self) -> Result<bool, ClientError> {
         let ends = self
             .offsets(

@@ -29,6 +29,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 struct Reader {
     group: DescribedGroup,
     commits: Commits,
+    /// Whether it had members, which an earlier attempt of this step may have removed.
+    was_running: bool,
 }
 
 impl Reader {
@@ -43,7 +45,7 @@ impl Reader {
     }
 
     fn is_running(&self) -> bool {
-        !self.group.members.is_empty()
+        self.was_running || !self.group.members.is_empty()
     }
 }
 
@@ -67,7 +69,13 @@ impl Step<'_> {
                 .iter()
                 .flat_map(|member| member.assigned.keys());
             if !commits.is_empty() || assigned.any(|topic| topics.contains(topic.as_str())) {
-                readers.push(Reader { group, commits });
+                let was_running = self.merge.phase == Phase::Rejoining
+                    && self.merge.lagging.contains(&group.group);
+                readers.push(Reader {
+                    group,
+                    commits,
+                    was_running,
+                });
             }
         }
         Ok(readers)
@@ -85,7 +93,7 @@ impl Step<'_> {
         for ((id, _), (start, end)) in topic.partitions().zip(starts.into_iter().zip(ends)) {
             let from = reader
                 .commit(topic, id)
-                .map_or(start, |it| it.offset.max(start));
+                .map_or(start, |commit| commit.offset.max(start));
             if self.has_records(topic, id, from..*end).await? {
                 unfinished.insert(id, from);
             }
@@ -93,7 +101,7 @@ impl Step<'_> {
         Ok(unfinished)
     }
 
-    /// Waits up to `limit` until the running groups for which `is_awaited` holds have finished the records below `ends`.
+    /// Waits up to `limit` until the running groups that `is_awaited` selects have finished the records below `ends`.
     async fn await_groups(
         &self,
         (topic, ends): (&TopicImage, &[Offset]),
@@ -117,10 +125,15 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Lets the groups commit what they have processed of the newer topic.
-    pub(super) async fn let_groups_finish(&self, ends: &[Offset]) -> Result<(), ClientError> {
+    /// Lets the groups commit what they have processed of the newer topic. Returns the running ones.
+    pub(super) async fn let_groups_finish(
+        &self,
+        ends: &[Offset],
+    ) -> Result<Vec<String>, ClientError> {
         self.await_groups((self.newer, ends), FINISH_MAX, |_| true)
-            .await
+            .await?;
+        let running = self.readers().await?.into_iter().filter(Reader::is_running);
+        Ok(running.map(|reader| reader.group.group).collect())
     }
 
     pub(super) async fn let_groups_catch_up(&self) -> Result<(), ClientError> {
@@ -129,7 +142,7 @@ impl Step<'_> {
         Box::pin(self.await_groups(old, CATCH_UP_MAX, is_lagging)).await
     }
 
-    /// For each group and partition of the deleted topic, the offset of the first newer record that it has not finished.
+    /// For each group and partition of the deleted topic, the offset of its first unfinished newer record.
     async fn translate(&self, readers: &[Reader]) -> Result<Vec<Vec<Offset>>, ClientError> {
         let Merge {
             sources, targets, ..
@@ -138,7 +151,7 @@ impl Step<'_> {
             let commit = |(id, _)| {
                 reader
                     .commit(self.newer, id)
-                    .map_or(Offset::ZERO, |it| it.offset)
+                    .map_or(Offset::ZERO, |commit| commit.offset)
             };
             self.newer.partitions().map(commit).collect::<Vec<_>>()
         });
@@ -175,7 +188,7 @@ impl Step<'_> {
         let applied = self.image.applied().map_or(0, LogIndex::get);
         if reports
             .iter()
-            .filter(|it| it.metadata_index >= applied)
+            .filter(|report| report.metadata_index >= applied)
             .count()
             == nodes.len()
         {
@@ -238,7 +251,9 @@ impl Step<'_> {
             let before = reader.commit(self.deleted, id);
             let offset = unread.get(&id).copied().unwrap_or(translated);
             if before.is_none_or(|before| before.offset < offset) {
-                let metadata = before.map(|it| it.metadata.clone()).unwrap_or_default();
+                let metadata = before
+                    .map(|commit| commit.metadata.clone())
+                    .unwrap_or_default();
                 commits.insert(
                     (self.deleted.name.to_string(), id),
                     Commit { offset, metadata },
@@ -260,7 +275,10 @@ impl Step<'_> {
         let clock = &self.node.env.clock;
         let deadline = clock.now() + REJOIN_MAX;
         tokio::time::sleep(REJOIN_MIN).await;
-        for Reader { group, .. } in readers {
+        for Reader {
+            group, was_running, ..
+        } in readers
+        {
             while clock.now() < deadline
                 && self
                     .client
@@ -268,7 +286,7 @@ impl Step<'_> {
                     .await?
                     .members
                     .len()
-                    < group.members.len()
+                    < group.members.len().max(usize::from(*was_running))
             {
                 tokio::time::sleep(POLL).await;
             }
