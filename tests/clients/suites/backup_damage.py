@@ -2,7 +2,6 @@
 
 import json
 import os
-import pty
 import subprocess
 import time
 from contextlib import ExitStack
@@ -88,26 +87,22 @@ def shorter_window_asks(context: Context) -> None:
             here.until_backed_up()
         time.sleep(0.5)
 
-        def set_window(value: int, answer: bytes) -> tuple[int, str]:
-            terminal, stdin = pty.openpty()
-            os.write(terminal, answer)
-            words = ["config", "set", "--cluster", f"{WINDOW}={value}", "--bootstrap", here.context.bootstrap]
+        def set_window(value: int, *flags: str) -> tuple[int, str]:
+            words = ["config", "set", "--cluster", f"{WINDOW}={value}", *flags, "--bootstrap", here.context.bootstrap]
             env = os.environ | keys_of(here.store)
-            done = subprocess.run([context.chronik, *words], stdin=stdin, capture_output=True, text=True, env=env)
-            os.close(terminal)
-            os.close(stdin)
+            done = subprocess.run([context.chronik, *words], input="", capture_output=True, text=True, env=env)
             return done.returncode, done.stderr
 
         def window() -> int:
             return json.loads(chronik(here.context, "remote", "status", "--json"))["restore_window_ms"]
 
-        code, said = set_window(7, b"\n")
-        assert code == 1 and "shrinks from 120 h to 400 ms" in said and "are lost: orders" in said, said
+        code, said = set_window(7)
+        assert code == 2 and "shrinks from 120 h to 400 ms" in said and "are lost: orders" in said, said
         assert window() == 432_000_000
-        assert set_window(604_800_000, b"\n") == (0, "")
+        assert set_window(604_800_000) == (0, "")
         eventually("the longer window counts", lambda: window() == 604_800_000)
-        assert "shrinks from 168 h to 120 h" in chronik(here.context, "config", "unset", "--cluster", WINDOW)
-        assert set_window(7, b"yes\n")[0] == 0
+        assert "shrinks from 168 h to 120 h" in chronik(here.context, "config", "unset", "--cluster", WINDOW, "--yes")
+        assert set_window(7, "--yes")[0] == 0
         eventually("the shorter window counts", lambda: window() == 400)
 
 

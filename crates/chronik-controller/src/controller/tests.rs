@@ -20,6 +20,7 @@ mod registry;
 mod tables;
 mod tiering;
 mod topics;
+mod trash;
 
 use std::fmt::Write as _;
 

@@ -136,6 +136,26 @@ fn a_pagerduty_incident_covers_what_started_together_and_ends_with_its_last_find
 }
 
 #[test]
+fn a_warning_that_becomes_a_problem_gets_a_new_pagerduty_incident() {
+    let mut receiver = Receiver::new(Format::PagerDuty);
+    let mut finding = stuck("a");
+    let mut run = |severity| {
+        finding.severity = severity;
+        receiver.run(std::slice::from_ref(&finding))
+    };
+    let warning = run(crate::Severity::Warning);
+    let problem = run(crate::Severity::Problem);
+    let of_warning = |event: &Value| event["dedup_key"] == warning[0]["dedup_key"];
+    let events = problem
+        .iter()
+        .map(|event| (event["event_action"].as_str().unwrap(), of_warning(event)));
+    assert_eq!(
+        Vec::from_iter(events),
+        [("resolve", true), ("trigger", false)]
+    );
+}
+
+#[test]
 fn a_displaced_alert_is_resolved_in_pagerduty_and_not_mentioned_in_a_chat() {
     let mut findings = vec![stuck("old").since(1)];
     let mut receivers = [Format::PagerDuty, Format::Slack].map(Receiver::new);

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use chronik_client::Connection;
 use chronik_protocol::Codec;
+use chronik_testkit::Launcher;
 use chronik_types::TransactionVersion;
 use serde_json::Value;
 
 use crate::backup::tiering::{TIERED, until_evicted};
 use crate::backup::{files, start_backed_up, until};
 use crate::bench::connect;
+use crate::faketime::Faketime;
 use crate::filesystem::{Filesystem, MIB};
-use crate::node::{Node, data_dir};
+use crate::node::{BINARY, Node, data_dir};
 use crate::transactions::{Topic, producer};
-use crate::wire::{batch, create_topic, produce};
+use crate::wire::{batch, create_topic, produce, recent};
 
 fn records(node: &Node, topic: &str) -> String {
     node.run(
@@ -352,6 +354,76 @@ async fn the_backup_finishes_a_topic_that_a_kafka_client_has_deleted() {
     let target = Node::start(&dir.path().join("target"));
     target.run(&format!("remote restore orders --from {url}"), "");
     assert_eq!(records(&target, "orders"), "a\nb\nc\n");
+}
+
+#[tokio::test]
+async fn deleting_a_topic_in_use_is_a_warning_whose_remedy_ends_it() {
+    let dir = data_dir();
+    let node = shop(Node::start_with(
+        dir.path(),
+        &["--set", "chronik.findings.interval.ms=200"],
+    ));
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    produce(&connection, "orders", batch(Codec::None, b"d")).await;
+    node.run("topic delete orders", "");
+    let warning = || {
+        let status = node.run("cluster status", "");
+        let mut lines = status.lines();
+        lines
+            .find(|line| line.starts_with("warning") && line.contains("topic_deleted_in_use"))
+            .map(str::to_owned)
+    };
+    until("the status warns", || warning().is_some());
+    node.run(
+        &warning().unwrap().split('`').nth(1).unwrap()["chronik ".len()..],
+        "",
+    );
+    assert_eq!(records(&node, "orders"), "a\nb\nc\nd\n");
+    until("the warning ends", || warning().is_none());
+}
+
+#[test]
+fn a_value_that_compaction_has_removed_leaves_the_store_on_wednesday() {
+    const DAY: i64 = 86_400;
+    let Some(faketime) = Faketime::find("the weekly erasure") else {
+        return;
+    };
+    let dir = data_dir();
+    let [data, store] = ["data", "store"].map(|name| dir.path().join(name));
+    let mut launcher = Launcher::new(BINARY, &data);
+    launcher.setting("chronik.remote.url", format!("file://{}", store.display()));
+    launcher.setting("chronik.remote.upload.interval.ms", "200");
+    launcher.setting("chronik.remote.restore.window.ms", "1000");
+    launcher.setting("log.cleaner.backoff.ms", "50");
+    // 1970 began on a Thursday. The shifts go forward, so that the commands' timestamps are not in the node's future.
+    let to_next_week = 7 * DAY - recent() / 1000 % (7 * DAY);
+    let mut start_on = |day: i64| {
+        faketime.shift(&mut launcher, to_next_week + day * DAY + DAY / 2);
+        Node(launcher.start().unwrap())
+    };
+    let has_secret = || {
+        let mut contents = files(&store, "/chunks/")
+            .into_iter()
+            .flat_map(std::fs::read);
+        contents.any(|bytes| bytes.windows(6).any(|word| word == b"secret"))
+    };
+    let tuesday = start_on(5);
+    tuesday.run("topic create keys -p 1 -c cleanup.policy=compact -c segment.ms=50 -c min.cleanable.dirty.ratio=0", "");
+    let others: String = (0..100).map(|key| format!("{key}:value\n")).collect();
+    tuesday.run("produce keys -K : -z none", &format!("{others}k:secret\n"));
+    tuesday.run("remote status --wait 30s", "");
+    until("compaction removes the value", || {
+        tuesday.run("produce keys -K :", "k:new\n");
+        !records(&tuesday, "keys").contains("secret")
+    });
+    tuesday.run("remote status --wait 30s", "");
+    assert_eq!(tuesday.terminate(), Some(0));
+    assert!(has_secret());
+
+    // Without this file the node accepts the new time at once, as if it had run all along.
+    std::fs::remove_file(data.join("clock")).unwrap();
+    let _wednesday = start_on(6);
+    until("the value leaves the store", || !has_secret());
 }
 
 async fn fill(connection: &Connection, topic: &str, megabytes: usize) {
