@@ -89,11 +89,11 @@ def restore(binary: str) -> None:
             topic, size = restored["topics"][0]["topic"], restored["bytes"]
             assert restored["topics"][0]["offsets"] == RECORDS
             restoring.append(size / 1e6 / seconds)
-            run(binary, OTHER, f"topic delete {topic}")
+            run(binary, OTHER, f"topic delete {topic} --permanently --yes")
             seconds, copied = timed(binary, OTHER, f"migrate copy --from {CHRONIK} {topic} --once --quiet")
             assert copied["bytes"] == size
             copying.append(size / 1e6 / seconds)
-            run(binary, OTHER, f"topic delete {topic}")
+            run(binary, OTHER, f"topic delete {topic} --permanently --yes")
     ratios = [ours / other for ours, other in zip(restoring[1:], copying[1:], strict=True)]
     print(f"MB/s: restore {spread(restoring[1:])}, copy {spread(copying[1:])}; ratio {spread(ratios)}", flush=True)
 

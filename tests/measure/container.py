@@ -94,7 +94,7 @@ def compact(binary: str, keys: int, mib: int) -> None:
         subprocess.run(produce, input=b"last:1\n", check=True)
         time.sleep(1)
         cpu, written, peak = cpu_seconds(node.pid), node.number("io", "wchar"), 0.0
-        run(binary, CHRONIK, "config set --topic table cleanup.policy=compact min.cleanable.dirty.ratio=0")
+        run(binary, CHRONIK, "config set --topic table cleanup.policy=compact min.cleanable.dirty.ratio=0 --yes")
         while f"upto={2 * keys} " not in node.log():
             peak = max(peak, node.mib())
             time.sleep(0.1)

@@ -44,7 +44,7 @@ def partition(binary: str, url: str) -> None:
         topic = restored["topics"][0]["topic"]
         read = [binary, "consume", topic, "--from-beginning", "--format", ".", "-b", OTHER]
         assert len(subprocess.run(read, capture_output=True, check=True).stdout) == RECORDS
-        run(binary, OTHER, f"topic delete {topic}")
+        run(binary, OTHER, f"topic delete {topic} --permanently --yes")
         restoring.append(restored["bytes"] / 1e6 / seconds)
         seconds, other_peak, verified = remote(binary, url, "verify")
         verifying.append(verified["bytes"] / 1e6 / seconds)

@@ -70,10 +70,17 @@ impl TemporaryTopic {
         ignore(ErrorCode::TopicAlreadyExists, created)
     }
 
-    /// Deletes the topic, if it exists.
+    /// Deletes the topic, if it exists. It is purged, so that it displaces no user's topic from the trash.
     pub async fn delete(&self, client: &Client) -> Result<(), ClientError> {
         let deleted = client.delete_topic(&self.name).await;
-        ignore(ErrorCode::UnknownTopicOrPartition, deleted)
+        ignore(ErrorCode::UnknownTopicOrPartition, deleted)?;
+        // Kafka has no trash.
+        let mut own = client.trash().await.unwrap_or_default().entries;
+        own.retain(|entry| entry.is_of_topic(&self.name));
+        if own.is_empty() {
+            return Ok(());
+        }
+        client.purge(&own).await
     }
 }
 

@@ -87,7 +87,8 @@ class Lake:
         return confluent.create_topic(self.context, about, partitions, config)
 
     def configure(self, topic: str, config: dict[str, object]) -> None:
-        chronik(self.context, "topic", "alter", topic, *(f"--config={name}={of}" for name, of in config.items()))
+        settings = (f"--config={name}={of}" for name, of in config.items())
+        chronik(self.context, "topic", "alter", topic, "--yes", *settings)
 
     def report(self, *words: str, without: int | None = None) -> dict:
         """A command's JSON, whatever its exit code. It does not begin with the node `without`."""

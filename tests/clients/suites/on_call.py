@@ -420,6 +420,11 @@ def quiet_until_a_node_dies(context: Context, pace: str) -> None:
         site.feed("orders", 12)
         start = lambda: site.consume("shop", "orders", heartbeat_interval_ms=site.ms(0.2))  # noqa: E731
         members = [start() for _ in range(3)]
+
+        def until_joined() -> None:
+            """A consumer that is closed while it joins does not leave, and stays a member until its session ends."""
+            eventually("all consumers have joined", lambda: site.is_stable("shop", len(members)), 60)
+
         site.send("uploader", "orders", value=bytes(200_000))
         time.sleep(5 * site.round)
         for id in nodes.commands:
@@ -427,11 +432,11 @@ def quiet_until_a_node_dies(context: Context, pace: str) -> None:
             nodes.running[id].program.wait()
             nodes.start(id)
             site.run("cluster status --wait-healthy 60s")
+            until_joined()
             members.pop(0)()
             members.append(start())
             time.sleep(site.round)
-        # A consumer that is closed while it joins does not leave, and stays a member until its session ends.
-        eventually("all consumers have joined", lambda: site.is_stable("shop", len(members)), 60)
+        until_joined()
         for stop in members:
             stop()
         site.run("group reset-offsets shop --all-topics --to earliest --execute")

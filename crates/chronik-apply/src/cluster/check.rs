@@ -188,6 +188,7 @@ impl Cluster<'_> {
             && preview.silent_nodes > 0
             && preview.silent_nodes == preview.warnings.len();
         plan.risks.extend(preview.lines());
+        plan.risks.extend(preview.undo.map(|undo| undo.text));
         plan.risks.extend(preview.later_losses);
         if !preview.at_risk.is_empty() {
             plan.risks.push(format!(

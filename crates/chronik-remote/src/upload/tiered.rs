@@ -50,7 +50,7 @@ pub(super) fn check_fallback(
 
 fn remedy(log_start: Offset) -> String {
     format!(
-        "Put its objects back, or delete the records before offset {log_start} with `chronik topic trim`"
+        "Put its objects back, or delete the records before offset {log_start} with `chronik topic trim --permanently`"
     )
 }
 

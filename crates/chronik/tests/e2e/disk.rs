@@ -127,7 +127,7 @@ async fn a_deletion_times_out_while_the_disk_hangs_and_succeeds_once_it_is_durab
         assert_eq!(deleted(&response), [timed_out]);
     }
     drop(frozen);
-    node.wait_for_line("event=\"records_deleted\"");
+    node.wait_for_line("event=\"stall_ended\"");
     let response = connection.call(&request, 2).await.unwrap();
     assert_eq!(deleted(&response), [(0, 1)]);
 }

@@ -71,23 +71,31 @@ async fn churn(node: &Node, round: usize) {
             &format!("consume {topic} -g {name} --from-beginning --exit-at-end"),
             "",
         );
-        node.run(&format!("group delete {name}"), "");
+        node.run(&format!("group delete {name} --yes"), "");
         node.run(&format!("acl remove --principal {name}"), "");
         node.run(
             &format!("quota delete --client-id {name} consumer_byte_rate"),
             "",
         );
     }
-    node.run(&format!("topic delete {topic}"), "");
+    node.run(&format!("topic delete {topic} --yes"), "");
+    node.run("undo purge --all --yes", "");
 }
 
 #[tokio::test]
 async fn memory_returns_after_clients_have_deleted_what_they_created() {
+    assert_memory_returns(0, 600.0).await;
+    // With a trash, the entries of the metadata log also have the offsets of the two deleted groups.
+    assert_memory_returns(86_400_000, 950.0).await;
+}
+
+async fn assert_memory_returns(trash_ms: u64, bytes_per_partition: f64) {
     const ROUNDS: usize = 4;
     let dir = data_dir();
     let flags = "--dev --set offsets.topic.num.partitions=1 --set \
                  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --set \
                  super.users=User:ANONYMOUS";
+    let flags = format!("{flags} --set chronik.trash.ms={trash_ms}");
     let node = Node::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>());
     let heap = || node.metric("process_heap_bytes");
     let mut before = 0.0;
@@ -112,7 +120,7 @@ async fn memory_returns_after_clients_have_deleted_what_they_created() {
     let deadline = Instant::now() + READ_MAX;
     let per_partition = || (heap() - before) / f64::from(PARTITIONS) / ROUNDS as f64;
     // Some growth is allowed, because the metadata log keeps its latest entries in memory.
-    while per_partition() > 600.0 {
+    while per_partition() > bytes_per_partition {
         assert!(
             Instant::now() < deadline,
             "{} bytes stay for each partition",

@@ -171,7 +171,7 @@ async fn tombstones_and_compaction_free_a_full_volume_of_256_mib() {
         async |records| produce(&connection, "t", records).await == Some((STORAGE_ERROR, -1));
     while !is_full(keyed_batch(-1, Some(b""))).await {}
 
-    node.run("topic alter t --config cleanup.policy=compact", "");
+    node.run("topic alter t --yes --config cleanup.policy=compact", "");
     assert!(is_full(keyed_batch(-1, Some(b""))).await);
     for key in (0..48).filter(|key| key % 4 == 0 || *key >= 24) {
         let written = produce(&connection, "t", keyed_batch(key, None)).await;

@@ -276,6 +276,7 @@ fn changes_expire_and_empty_topics_and_repartition_trims_are_not_kept() {
     node.run("topic create app-repartition", "");
     node.run("produce app-repartition", "x\n");
     node.run("topic trim app-repartition --all --yes", "");
+    node.run("bench produce --records 10 --warmup 0s", "");
     node.run("topic delete empty orders", "");
     until("only the topic with records is kept", || {
         kept(&node) == ["orders"]

@@ -50,13 +50,14 @@ fn a_full_store_frees_itself_after_a_deletion_and_after_a_shorter_window_also_ac
     for topic in ["trimmed", "deleted", "orders"] {
         site.fill(topic, &large);
     }
-    site.source.run("topic trim trimmed --all", "");
+    site.source
+        .run("topic trim trimmed --all --permanently --yes", "");
     site.backed_up();
     disk.fill_completely();
     site.source.run("produce orders", "a\n");
     until_problem(&site.source, "No space left on device");
     site.source.run(
-        "config set --cluster chronik.remote.restore.window.ms=1000",
+        "config set --cluster chronik.remote.restore.window.ms=1000 --yes",
         "",
     );
     site.backed_up();
@@ -76,7 +77,10 @@ fn a_full_store_frees_itself_after_a_deletion_and_after_a_shorter_window_also_ac
     until_problem(&site.source, "No space left on device");
     site.source.kill();
     site.source = start_with_window(&site.dir.path().join("source"), &site.store, 1_000);
-    site.source.run("topic delete deleted --backup-wait 0s", "");
+    site.source.run(
+        "topic delete deleted --backup-wait 0s --permanently --yes",
+        "",
+    );
     site.backed_up();
     site.restore("orders");
     let restored = read(&site.target, "orders");

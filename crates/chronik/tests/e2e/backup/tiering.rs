@@ -279,7 +279,8 @@ async fn a_damaged_or_replaced_store_blocks_consumers_until_it_is_repaired() {
         let status = site.source.command(&["remote", "status"]).1;
         status.contains("delete the records before offset 4")
     });
-    site.source.run("topic trim orders --offset 4", "");
+    site.source
+        .run("topic trim orders --offset 4 --permanently --yes", "");
     until_evicted(&site.source, "orders");
     assert_eq!(read(&site.source, "orders"), "4=e");
 }

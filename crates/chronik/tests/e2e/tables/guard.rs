@@ -79,7 +79,7 @@ fn scripts_are_warned_of_deletions_and_the_records_are_backed_up_first() {
         "up to 3 records\nwarning: topic nope does not exist",
     );
     assert_prints(
-        "topic alter t -c cleanup.policy=compact,delete",
+        "topic alter t -c cleanup.policy=compact,delete --yes",
         "compaction can delete up to 3",
     );
     assert_eq!(files(dir.path(), "/chunks/").len(), 1);
@@ -98,7 +98,7 @@ fn scripts_are_warned_of_deletions_and_the_records_are_backed_up_first() {
         &attempt(&node, "table erase t --key k"),
         "nothing was erased",
     );
-    assert_prints("table resume t", "up to 2 of its 3 rows");
+    assert_prints("table resume t --yes", "up to 2 of its 3 rows");
 }
 
 #[test]

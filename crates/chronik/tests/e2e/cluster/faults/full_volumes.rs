@@ -149,7 +149,7 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
     cluster
         .until_metadata_agrees(&[leader], &["t"], is_minimal)
         .await;
-    let compact = "topic alter t --config min.compaction.lag.ms=0";
+    let compact = "topic alter t --config min.compaction.lag.ms=0 --yes";
     cluster.node(leader).run(compact, "");
 
     for key in 0..24 {
@@ -199,7 +199,7 @@ async fn rebuilds_run_in_turn_and_one_that_does_not_fit_is_reported_with_advice(
         .await;
     for topic in TOPICS {
         cluster.node(1).run(
-            &format!("topic alter {topic} --config min.compaction.lag.ms=0"),
+            &format!("topic alter {topic} --config min.compaction.lag.ms=0 --yes"),
             "",
         );
     }
