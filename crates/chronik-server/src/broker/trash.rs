@@ -7,7 +7,7 @@ use chronik_controller::{MetadataImage, TopicImage};
 use chronik_settings::broker::BrokerSettings;
 use chronik_settings::topic::retention;
 use chronik_types::words::counted;
-use chronik_types::{TopicId, TopicName};
+use chronik_types::{CONSUMER_OFFSETS, LeaderEpoch, NodeId, TopicId, TopicName};
 
 use super::Broker;
 
@@ -177,4 +177,15 @@ pub(crate) fn has_own_offsets(image: &MetadataImage, id: TopicId) -> bool {
 pub(crate) fn is_only_in_trash(image: &MetadataImage, name: &str) -> bool {
     image.topic(name).is_none()
         && TopicName::new(name).is_ok_and(|name| image.trashed_topics(&name).next().is_some())
+}
+
+/// The leader and its epoch for each partition of the groups' topic.
+pub(crate) fn coordinators(image: &MetadataImage) -> Vec<(Option<NodeId>, LeaderEpoch)> {
+    let partitions = image
+        .topic(CONSUMER_OFFSETS)
+        .into_iter()
+        .flat_map(TopicImage::partitions);
+    partitions
+        .map(|(_, state)| (state.leader, state.leader_epoch))
+        .collect()
 }

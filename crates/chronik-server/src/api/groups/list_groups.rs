@@ -11,6 +11,7 @@ use chronik_types::ErrorCode;
 
 use super::super::{Access, Context, Handled, Handler};
 use super::expect_reply;
+use crate::broker::trash::coordinators;
 
 pub(in crate::api) struct ListGroups;
 
@@ -25,10 +26,15 @@ impl Handler for ListGroups {
             types: request.types_filter,
         };
         let mut response = ListGroupsResponse::default();
+        let image = context.node.image();
+        let mut listed = 0;
         for shard in context.node.groups.shards() {
             let requested = Request::ListGroups(filter.clone());
             match context.node.groups.submit_to_shard(shard, requested).await {
-                Ok(reply) => response.groups.extend(expect_reply!(reply, ListGroups)),
+                Ok(reply) => {
+                    listed += 1;
+                    response.groups.extend(expect_reply!(reply, ListGroups));
+                }
                 // Another node has become the shard's leader, or the shard's log is unusable. This node cannot list the
                 // shard's groups, so it leaves them out, as Kafka does.
                 Err(ErrorCode::NotCoordinator) => {}
@@ -42,6 +48,14 @@ impl Handler for ListGroups {
                     .into();
                 }
             }
+        }
+        // A merge must find every group, also while a coordinator is starting.
+        let own = Some(context.node.config.node_id);
+        let assigned = coordinators(&image)
+            .into_iter()
+            .filter(|(leader, _)| *leader == own);
+        if context.sees_trash() && listed < assigned.count() {
+            response.error_code = ErrorCode::CoordinatorLoadInProgress.code();
         }
         if !context.may(AclOperation::Describe, Resource::CLUSTER) {
             let may_describe = |id: &str| context.may(AclOperation::Describe, Resource::group(id));

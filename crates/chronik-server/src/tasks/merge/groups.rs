@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_client::{ClientError, Commit, Commits, DescribedGroup};
+use chronik_client::{ClientError, Commit, Commits, DescribedGroup, ListedGroup};
 use chronik_controller::TopicImage;
 use chronik_controller::trash::{Merge, Phase};
 use chronik_protocol::ApiKey;
@@ -16,6 +16,7 @@ use chronik_variants::BrokenVariant;
 
 use super::copy::{Round, index};
 use super::{POLL, Step, in_phase};
+use crate::broker::trash::coordinators;
 
 /// How long running groups get to commit the end of the newer topic. Most commit every 5 seconds.
 const FINISH_MAX: Duration = Duration::from_secs(6);
@@ -50,9 +51,24 @@ impl Reader {
 }
 
 impl Step<'_> {
+    /// Fails while a coordinator is missing or changes, because ListGroups then leaves out its groups without an error.
+    async fn all_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
+        let groups = self.client.list_groups().await?;
+        let before = coordinators(self.image);
+        if before.iter().all(|(leader, _)| leader.is_some())
+            && before == coordinators(&self.node.image())
+        {
+            return Ok(groups);
+        }
+        Err(ClientError::Incomplete {
+            api: ApiKey::ListGroups,
+            subject: "the groups of a coordinator that is not available".to_owned(),
+        })
+    }
+
     async fn readers(&self) -> Result<Vec<Reader>, ClientError> {
         let topics = BTreeSet::from([self.deleted, self.newer].map(|topic| topic.name.as_str()));
-        let groups = self.client.list_groups().await?;
+        let groups = self.all_groups().await?;
         let mut commits = self.client.commits_of(&groups, &topics, true).await;
         let mut readers = Vec::new();
         for listed in groups {
