@@ -168,8 +168,11 @@ impl Shop {
         let topic = client.topic(TOPIC, IfMissing::Fail).await?;
         let counts = BTreeMap::from([(TOPIC.to_owned(), topic.partitions.len())]);
         let owned = member.sync(&coordinator, &generation, &counts).await?;
-        let committed = member.fetch_offsets(&coordinator, &owned).await?;
+        // This waits while the topic is missing. A real consumer would rejoin, and drop what it had fetched meanwhile.
         let mut positions = offsets(&client, OffsetSpec::Earliest).await?;
+        let committed = member.fetch_offsets(&coordinator, &owned).await?;
+        self.recorder
+            .note(format_args!("the consumer resumes at {committed:?}"));
         positions.retain(|partition, _| owned.contains(partition));
         for (partition, position) in &mut positions {
             *position = committed
