@@ -335,7 +335,10 @@ impl Checker {
         for (partition_key, partition) in std::mem::take(&mut self.partitions) {
             let is_clean = !watch.was_led_uncleanly(partition_key);
             let leader = leaders.get(&partition_key);
-            if leader.is_some() && self.deleted.contains_key(&partition_key.0) {
+            let is_in_trash = watch
+                .newest()
+                .is_some_and(|image| image.is_trashed(partition_key.0));
+            if leader.is_some() && !is_in_trash && self.deleted.contains_key(&partition_key.0) {
                 self.report(Err(format!(
                     "a catalog records {partition_key:?} as deleted"
                 )));
