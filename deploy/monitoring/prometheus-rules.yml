@@ -164,7 +164,7 @@ groups:
         expr: increase(chronik_share_records_total{event="dead_letter_dropped"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} archives records of a share group without dead letters."
+          summary: "{{ $labels.instance }} drops dead letters that their topic refuses."
           description: "The log event dead_letters_dropped has the group and the cause."
       - alert: ChronikBackupBehind
         expr: chronik_remote_behind > 0 or chronik_remote_failing > 0

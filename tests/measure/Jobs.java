@@ -15,7 +15,8 @@ import org.apache.kafka.common.serialization.StringDeserializer;
  * Members that take 20 ms for a job. Each value starts with the number of its record within its key.
  * Arguments: brokers, topic, group, "share" or "consumer", members, seconds of warm-up, measured seconds, the key that
  * always fails, and client settings as NAME=VALUE.
- * Prints the jobs per second, the bytes received per byte of jobs, and the jobs that overtook one of their key.
+ * Prints the jobs per second, the bytes received per byte of jobs, the jobs that overtook one of their key, and all jobs.
+ * With -Djobs=N, a job takes no time and the run ends after N. With -Dreject=N, every Nth offset is rejected.
  */
 public class Jobs {
     private static final Map<String, Integer> FINISHED = new ConcurrentHashMap<>();
@@ -23,6 +24,8 @@ public class Jobs {
     private static final AtomicLong JOB_BYTES = new AtomicLong();
     private static final AtomicLong RECEIVED_BYTES = new AtomicLong();
     private static final AtomicLong OVERTAKEN = new AtomicLong();
+    private static final long JOBS_MAX = Long.getLong("jobs", Long.MAX_VALUE);
+    private static final long REJECT_EVERY = Long.getLong("reject", 0);
     private static volatile boolean isOver;
 
     public static void main(String[] args) throws Exception {
@@ -40,14 +43,17 @@ public class Jobs {
         }
         Thread.sleep(1000 * Long.parseLong(args[5]));
         long before = JOBS.get();
-        Thread.sleep(1000 * Long.parseLong(args[6]));
-        double rate = (JOBS.get() - before) / Double.parseDouble(args[6]);
+        long began = System.nanoTime();
+        while (JOBS.get() < JOBS_MAX && System.nanoTime() - began < 1e9 * Long.parseLong(args[6])) {
+            Thread.sleep(5);
+        }
+        double rate = (JOBS.get() - before) * 1e9 / (System.nanoTime() - began);
         isOver = true;
         long overtaken = OVERTAKEN.get();
         for (Thread member : members) {
             member.join();
         }
-        System.out.println(rate + " " + (double) RECEIVED_BYTES.get() / Math.max(1, JOB_BYTES.get()) + " " + overtaken);
+        System.out.println(rate + " " + (double) RECEIVED_BYTES.get() / Math.max(1, JOB_BYTES.get()) + " " + overtaken + " " + JOBS.get());
     }
 
     static void share(Map<String, Object> config, String topic, String failingKey) {
@@ -59,7 +65,9 @@ public class Jobs {
                 for (var record : consumer.poll(Duration.ofMillis(200))) {
                     JOB_BYTES.addAndGet(record.serializedKeySize() + record.serializedValueSize());
                     boolean isDone = !record.key().equals(failingKey) && work(record);
-                    consumer.acknowledge(record, isDone ? AcknowledgeType.ACCEPT : AcknowledgeType.RELEASE);
+                    boolean isRejected = REJECT_EVERY > 0 && record.offset() % REJECT_EVERY == 0;
+                    var verdict = isRejected ? AcknowledgeType.REJECT : AcknowledgeType.ACCEPT;
+                    consumer.acknowledge(record, isDone ? verdict : AcknowledgeType.RELEASE);
                 }
             }
             consumer.metrics().forEach((name, metric) -> {
@@ -90,7 +98,9 @@ public class Jobs {
             OVERTAKEN.incrementAndGet();
         }
         try {
-            Thread.sleep(20);
+            if (JOBS_MAX == Long.MAX_VALUE) {
+                Thread.sleep(20);
+            }
         } catch (InterruptedException interrupted) {
             throw new IllegalStateException(interrupted);
         }

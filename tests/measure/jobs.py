@@ -1,4 +1,4 @@
-"""Measures share groups with key order, and `chronik topic copy`, and prints the figures of docs/performance.md.
+"""Measures share groups and `chronik topic copy`, and prints the figures of docs/performance.md.
 
 Run it on a quiet machine, with kcat and the Python of the client tests. It makes a network namespace of its own.
     target/clients/venv/bin/python tests/measure/jobs.py target/release/chronik [PART...] [--beside BINARY]
@@ -10,6 +10,8 @@ import random
 import subprocess
 import time
 from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
 
 from backup import run
 from confluent_kafka import Producer
@@ -25,41 +27,56 @@ ORDERED = "chronik.share.order=key"
 FEW_RECORDS = ["max.poll.records=10", "share.acquire.mode=record_limit"]
 
 
-def write_jobs(count: int) -> None:
-    """Writes jobs of 200 bytes with random keys, in batches of 500."""
-    create(ADDRESS, "jobs", 1, 3)
-    producer = Producer({"bootstrap.servers": ADDRESS, "batch.num.messages": 500, "linger.ms": 200, "log_level": 0})
-    numbers, keys = Counter[int](), random.Random(1)
-    for index in range(count):
-        key = keys.randrange(KEYS)
-        producer.produce("jobs", b"%010d" % numbers[key] + b"x" * 190, b"%d" % key)
+def random_keys(count: int, weights: list[float] | None = None) -> list[int]:
+    return random.Random(1).choices(range(KEYS), weights, k=count)
+
+
+def write_jobs(topic: str, keys: Iterable[int], batch: int = 500, codec: str = "none") -> None:
+    """Writes jobs of 200 bytes to a new topic."""
+    create(ADDRESS, topic, 1, 3)
+    settings = {"batch.num.messages": batch, "batch.size": 3 << 20, "message.max.bytes": 3 << 20, "linger.ms": 200}
+    producer = Producer({"bootstrap.servers": ADDRESS, "compression.type": codec, "log_level": 0, **settings})
+    numbers = Counter[int]()
+    for index, key in enumerate(keys):
+        producer.produce(topic, b"%010d" % numbers[key] + b"x" * 190, b"%d" % key)
         numbers[key] += 1
         if index % 50_000 == 49_999:
             assert producer.flush(60) == 0
     assert producer.flush(60) == 0
 
 
-def work(binary: str, group: str, settings: str | None, client: list[str], failing_key: str = "none") -> list[float]:
+def work(
+    binary: str,
+    group: str,
+    settings: str | None,
+    client: list[str],
+    failing_key: str = "none",
+    topic: str = "jobs",
+    **properties: int,
+) -> list[float]:
     """Runs a share group with these settings, or else a consumer group. Returns what Jobs.java prints."""
     if settings is not None:
         run(binary, ADDRESS, f"config set --group {group} share.auto.offset.reset=earliest {settings}")
     kind, warm_up = ("consumer", 0) if settings is None else ("share", WARM_UP_SECONDS)
+    load = [4, 0, 100] if properties else [MEMBERS, warm_up, SECONDS]
     command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{TARGET}/clients/java-4.4/libs/*"]
-    command += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", str(HERE / "Jobs.java"), ADDRESS, "jobs", group]
-    command += [kind, str(MEMBERS), str(warm_up), str(SECONDS), failing_key, *client]
-    rate, received, overtaken = map(float, subprocess.check_output(command, timeout=120).split())
+    command += [f"-D{name}={value}" for name, value in properties.items()]
+    command += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", str(HERE / "Jobs.java"), ADDRESS, topic, group]
+    command += [kind, *map(str, load), failing_key, *client]
+    rate, received, overtaken, jobs = map(float, subprocess.check_output(command, timeout=150).split())
     assert overtaken == 0 or ORDERED not in (settings or ""), f"{overtaken} jobs of {group} were out of order"
-    return [rate, received]
+    assert jobs >= properties.get("jobs", 0), f"{group} has finished only {jobs} jobs"
+    return [rate, received, jobs]
 
 
 def order(binary: str) -> Figures:
     with cluster(binary):
-        write_jobs(JOBS)
-        consumer, _ = work(binary, "consumer", None, [])
-        unordered, _ = work(binary, "unordered", "", FEW_RECORDS)
-        ordered, received = work(binary, "ordered", ORDERED, FEW_RECORDS)
-        defaults, received_with_defaults = work(binary, "defaults", ORDERED, [])
-        failing, _ = work(binary, "failing", f"{ORDERED} share.release.backoff.mode=exponential", FEW_RECORDS, "7")
+        write_jobs("jobs", random_keys(JOBS))
+        consumer, *_ = work(binary, "consumer", None, [])
+        unordered, *_ = work(binary, "unordered", "", FEW_RECORDS)
+        ordered, received, _ = work(binary, "ordered", ORDERED, FEW_RECORDS)
+        defaults, received_with_defaults, _ = work(binary, "defaults", ORDERED, [])
+        failing, *_ = work(binary, "failing", f"{ORDERED} share.release.backoff.mode=exponential", FEW_RECORDS, "7")
     return {
         "jobs/s": ordered,
         "to a consumer group": ordered / consumer,
@@ -68,6 +85,78 @@ def order(binary: str) -> Figures:
         "with a failing key, to without": failing / ordered,
         "bytes received per byte of jobs": received,
         "the same with Java's defaults": received_with_defaults,
+    }
+
+
+def stored(binary: str) -> Figures:
+    """The bytes that `__consumer_offsets` grows by for each job, with key order."""
+    waiting = random_keys(JOBS)
+    waiting[:3000:2] = [KEYS] * len(waiting[:3000:2])
+    loads = {
+        "even": random_keys(JOBS),
+        "waiting": waiting,
+        "skewed": random_keys(JOBS, [1 / rank for rank in range(1, KEYS + 1)]),
+    }
+    figures = {}
+    with cluster(binary) as nodes:
+        for name, keys in loads.items():
+            write_jobs(name, keys)
+            before = nodes.stored(1, "__consumer_offsets")
+            settings = f"{ORDERED} share.release.backoff.mode=exponential"
+            *_, jobs = work(binary, name, settings, FEW_RECORDS, str(KEYS), name)
+            figures[f"bytes, {name}"] = (nodes.stored(1, "__consumer_offsets") - before) / jobs
+    return figures | {f"{name} to even": figures[f"bytes, {name}"] / figures["bytes, even"] for name in list(loads)[1:]}
+
+
+def batches(binary: str) -> Figures:
+    """The nodes' CPU time for each job, with key order and compressed batches."""
+    count, micros = pick(100_000, 2_000), {}
+    with cluster(binary) as nodes:
+        for size in (100, 10_000):
+            write_jobs(name := f"of-{size}", random_keys(count), size, "zstd")
+            before = nodes.cpu()
+            work(binary, name, ORDERED, FEW_RECORDS, topic=name, jobs=count)
+            micros[size] = (nodes.cpu() - before) * 1e6 / count
+    return {"µs in 100": micros[100], "µs in 10,000": micros[10_000], "ratio": micros[10_000] / micros[100]}
+
+
+def failed(binary: str) -> Figures:
+    """A group that has rejected every third job, beside one that has accepted all."""
+    count, rates = pick(1_000_000, 1_000), Counter[str]()
+    with cluster(binary) as nodes:
+
+        def heap() -> float:
+            statuses = [Path(f"/proc/{node.pid}/status").read_text() for node in nodes.nodes]
+            return sum(int(status.split("RssAnon:")[1].split()[0]) for status in statuses) / 1024
+
+        def timed(line: str) -> float:
+            began = time.monotonic()
+            run(binary, ADDRESS, line)
+            return time.monotonic() - began
+
+        write_jobs("jobs", random_keys(8 * count), codec="lz4")
+        work(binary, "clean", "", [], jobs=3 * count)
+        before = heap()
+        work(binary, "failing", "", [], jobs=3 * count, reject=3)
+        grown = heap() - before
+        for group in ["clean", "failing", "failing", "clean"]:
+            rates[group] += work(binary, group, "", [], jobs=2 * count)[0]
+        (partition,) = run(binary, ADDRESS, "group describe failing")["partitions"]
+        assert partition["failed_jobs"] >= count, partition
+        for node in nodes.nodes:
+            node.kill()
+            node.wait()
+        began = time.monotonic()
+        nodes.nodes = [nodes.start(id) for id in nodes.ids]
+        nodes.wait_healthy()
+        start = time.monotonic() - began
+        load, retry = timed("group jobs failing --failed --count 1"), timed("group retry failing")
+    return {
+        "rate beside failed jobs, to without": rates["failing"] / rates["clean"],
+        "MiB of all nodes for them": grown,
+        "s until healthy after a kill": start,
+        "s to load them then": load,
+        "s to retry them": retry,
     }
 
 
@@ -111,4 +200,5 @@ def copy(binary: str) -> Figures:
 
 
 if __name__ == "__main__":
-    main({"order": order, "unordered": unordered, "copy": copy}, "--map-root-user")
+    parts = [order, stored, batches, failed, unordered, copy]
+    main({part.__name__: part for part in parts}, "--map-root-user")

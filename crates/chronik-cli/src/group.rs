@@ -1,16 +1,17 @@
-//! `chronik group list|describe|reset-offsets|delete-offsets|delete`.
+//! `chronik group list|describe|reset-offsets|delete-offsets|delete|jobs|retry|discard`.
 //!
 //! Out of scope: joining a group, which `chronik consume --group` does.
 
 mod delete_offsets;
 mod describe;
+mod jobs;
 mod list;
 mod offsets_file;
 mod reset;
 
 use std::time::Duration;
 
-use chronik_client::ResetScope;
+use chronik_client::{JobAction, ResetScope};
 use chronik_types::words::{shell_word, some_of};
 use chronik_types::{ErrorCode, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -24,7 +25,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn command() -> Command {
     Command::new("group")
-        .about("List, describe, reset and delete consumer, share and Streams groups")
+        .about("List, describe, reset and delete groups, and retry the failed jobs of share groups")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(list::command())
@@ -44,6 +45,7 @@ pub(crate) fn command() -> Command {
                 .arg(output::json_flag())
                 .arg(cluster::bootstrap()),
         )
+        .subcommands(jobs::commands())
 }
 
 fn json_flag() -> Arg {
@@ -60,6 +62,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         Some(("reset-offsets", args)) => cluster::run(reset::run(args)),
         Some(("delete-offsets", args)) => cluster::run(delete_offsets::run(args)),
         Some(("delete", args)) => cluster::run(delete(args)),
+        Some(("jobs", args)) => cluster::run(jobs::list(args)),
+        Some(("retry", args)) => cluster::run(jobs::change(args, JobAction::Retry)),
+        Some(("discard", args)) => cluster::run(jobs::change(args, JobAction::Discard)),
         _ => unreachable!("clap requires one of the subcommands"),
     }
 }
@@ -88,14 +93,23 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    let effect = format!(
+    let mut effects = vec![format!(
         "this deletes the committed offsets of {}",
         some_of(names.clone().cloned())
-    );
-    let undo = chronik_deletions::Undo::of_offsets(&client).await;
+    )];
+    let mut undo = chronik_deletions::Undo::of_offsets(&client).await;
+    for name in names.clone() {
+        // The deletion itself reports a group that cannot be described.
+        if let Ok(described) = client.describe_group(name).await
+            && described.is_share_group()
+            && let Ok(positions) = client.group_positions(&described).await
+        {
+            undo.add_failed_jobs(&mut effects, name, positions.failed_jobs.values().sum());
+        }
+    }
     guard::before_loss(
         args,
-        &[effect],
+        &effects,
         (guard::Loss::Intended, Some(&undo)),
         "delete them",
     )?;

@@ -28,6 +28,7 @@ mod salvage;
 mod security_report;
 mod share_delivery;
 mod share_groups;
+mod share_jobs;
 mod status;
 mod tables;
 mod transactions;
@@ -77,6 +78,7 @@ pub use quotas::{QuotaEntity, QuotaLimits};
 pub use rights::Rights;
 pub use salvage::DamageReport;
 pub use share_delivery::ShareDelivery;
+pub use share_jobs::JobAction;
 pub use status::{
     FaultyLink, NodeBudget, NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode,
     ReplicatedPartition, ReplicatedTopic,

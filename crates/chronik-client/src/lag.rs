@@ -31,6 +31,8 @@ pub struct Positions {
     pub offsets: GroupOffsets,
     /// For a share group, the lags that the brokers report.
     pub share_lags: Option<BTreeMap<NamedPartition, i64>>,
+    /// The number of a share group's failed jobs, in the partitions that have any.
+    pub failed_jobs: BTreeMap<NamedPartition, i64>,
 }
 
 impl From<GroupOffsets> for Positions {
@@ -38,6 +40,7 @@ impl From<GroupOffsets> for Positions {
         Self {
             offsets,
             share_lags: None,
+            failed_jobs: BTreeMap::new(),
         }
     }
 }
@@ -55,6 +58,8 @@ pub struct Progress<'a> {
     pub is_shared: bool,
     /// The lag of a share group, if the brokers report it.
     pub reported_lag: Option<i64>,
+    /// The number of a share group's failed jobs.
+    pub failed_jobs: i64,
     /// The log's bounds, or `None` if the partition does not exist or the user may not describe it.
     pub bounds: Option<LogBounds>,
 }
@@ -95,6 +100,7 @@ pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<
     let Positions {
         offsets,
         share_lags,
+        failed_jobs,
     } = positions;
     let mut owners = BTreeMap::new();
     owners.extend(
@@ -112,6 +118,7 @@ pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<
     let progress = |(partition_key, members)| Progress {
         committed: offsets.get(&partition_key).copied(),
         is_shared: share_lags.is_some(),
+        failed_jobs: failed_jobs.get(&partition_key).copied().unwrap_or(0),
         reported_lag: share_lags
             .as_ref()
             .and_then(|lags| lags.get(&partition_key).copied()),
@@ -171,6 +178,7 @@ mod tests {
                 committed: committed.map(Offset::new),
                 members: Vec::new(),
                 is_shared: false,
+                failed_jobs: 0,
                 reported_lag: None,
                 bounds: Some(bounds(start, end)),
             };
@@ -198,6 +206,7 @@ mod tests {
         assert_eq!(total(&read), None);
 
         let shared = Positions {
+            failed_jobs: BTreeMap::new(),
             offsets: [(partition_key(0), Offset::new(6))].into(),
             share_lags: Some([(partition_key(0), 1)].into()),
         };

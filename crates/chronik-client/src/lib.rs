@@ -17,6 +17,7 @@ mod error;
 mod fake;
 mod fetcher;
 pub mod health;
+pub mod jobs;
 pub mod json;
 pub mod lag;
 mod membership;
@@ -47,7 +48,9 @@ pub use client::{
     DrainState, Move, MoveProgress, NodeBackup, NodeLoad, NodeState, Operation, Operations, Plan,
     PlannedNode, Unplaced,
 };
-pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget, ShareDelivery};
+pub use client::{
+    GroupStates, JobAction, PlannedOffset, ResetPlan, ResetScope, ResetTarget, ShareDelivery,
+};
 pub use connection::{
     Connection, ConnectionOptions, Identities, Transport, address_of, node_at, node_transport,
 };

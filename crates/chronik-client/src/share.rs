@@ -148,6 +148,17 @@ impl ShareConsumer {
         }
     }
 
+    /// Rejects the records of the last poll that are not accepted. Otherwise they are released.
+    pub fn reject_rest(&mut self) {
+        if let Some(session) = self
+            .polled
+            .as_ref()
+            .and_then(|leader| self.idle.get_mut(leader))
+        {
+            session.acquired.rejects_rest = true;
+        }
+    }
+
     /// Sends the acknowledgements of the last poll now. An error means that the accepted records may be delivered
     /// again.
     pub fn commit(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {

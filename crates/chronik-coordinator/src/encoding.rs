@@ -38,6 +38,8 @@ pub enum ReplayError {
     },
     /// The record has a transaction state that is never stored.
     UnknownTransactionState(i8),
+    /// A share group's record has offset ranges that cannot be decoded.
+    MalformedRanges,
     /// The bytes cannot be decoded as their record type.
     Malformed(DecodeError),
 }
@@ -55,6 +57,7 @@ impl fmt::Display for ReplayError {
                 "unknown value version {version} for record type {record_type}"
             ),
             Self::UnknownTransactionState(state) => write!(f, "unknown transaction state {state}"),
+            Self::MalformedRanges => f.write_str("malformed offset ranges"),
             Self::Malformed(error) => write!(f, "malformed record: {error}"),
         }
     }
@@ -70,6 +73,10 @@ impl From<DecodeError> for ReplayError {
 
 /// The record type for a share group's state of one partition. This type is specific to Chronik.
 pub(crate) const SHARE_STATE_TYPE: i16 = 10_000;
+/// The record type for changes to that state.
+pub(crate) const SHARE_CHANGES_TYPE: i16 = 10_001;
+/// The record type for a page of a share group's failed jobs.
+pub(crate) const SHARE_FAILED_JOBS_TYPE: i16 = 10_002;
 /// The version in which offsets are written.
 const OFFSET_VERSION: i16 = 4;
 /// The version in which group metadata is written: the newest without tagged fields.

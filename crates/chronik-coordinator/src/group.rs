@@ -1,6 +1,7 @@
 //! What groups of all protocols share: requests and replies, committed offsets, events, and the context of a call.
 
 pub(crate) mod events;
+pub(crate) mod failed_jobs;
 pub(crate) mod names;
 pub(crate) mod offsets;
 pub(crate) mod pending_offsets;

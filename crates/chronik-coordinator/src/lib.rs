@@ -45,6 +45,7 @@ pub use coordinator_shard::CoordinatorShard;
 pub use decision::{After, Answer, AppendFailed, BatchKind, Decision, Ticket};
 pub use encoding::{Record, ReplayError};
 pub use group::events::{GroupEvent, Notice};
+pub use group::failed_jobs::FailedJobs;
 pub use group::offsets::Committed;
 pub use group::refusal::Refusal;
 pub use group::reply::{InternalTopic, Reply};
@@ -62,7 +63,8 @@ pub use memory::CoordinatorMemory;
 pub use placement::partition_of;
 pub use shard::{FollowUp, GroupShard, Request, ShardCounts};
 pub use share::{
-    Acknowledgement, AcquireLimit, Acquired, BatchSpan, BlockingKey, DeadLetter, DeadLetterCause,
-    Delivery, DeliverySettings, Demand, Finished, KeyReads, PlannedRead, RecordKey, ReleaseBackoff,
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, BlockingKey, DeadLetter, Delivery,
+    DeliverySettings, Demand, JobChange, KeyReads, PlannedRead, RecordKey, ReleaseBackoff,
+    SpanContent, UnfinishedRange,
 };
 pub use streams::StreamsHeartbeat;

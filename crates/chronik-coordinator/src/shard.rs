@@ -659,6 +659,12 @@ impl GroupShard {
                 self.groups[at].apply_share_state(&mut self.shared, partition, value);
                 return Ok(is_tombstone.then_some(id));
             }
+            GroupRecord::SharePart(id, partition, part) => {
+                let is_tombstone = part.is_tombstone();
+                let at = self.group_or_new(&id);
+                self.groups[at].apply_share_part(&mut self.shared, partition, part);
+                return Ok(is_tombstone.then_some(id));
+            }
             GroupRecord::Streams(id, change) => {
                 let is_tombstone = change.is_tombstone();
                 let at = self.group_or_new(&id);

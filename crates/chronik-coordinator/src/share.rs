@@ -12,11 +12,14 @@
 //! that no record is skipped. Other partitions get their state on the first fetch, and start where
 //! `share.auto.offset.reset` says.
 
+mod changes;
 mod delivery;
 mod member_record;
+mod parts;
 mod record;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chronik_protocol::{EncodeError, Str};
 use chronik_types::{
@@ -25,20 +28,27 @@ use chronik_types::{
 use chronik_variants::BrokenVariant;
 
 pub use self::delivery::{
-    Acknowledgement, AcquireLimit, Acquired, BatchSpan, BlockingKey, DeadLetter, DeadLetterCause,
-    Delivery, DeliverySettings, Demand, Finished, KeyReads, PlannedRead, RecordKey, ReleaseBackoff,
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, BlockingKey, DeadLetter, Delivery,
+    DeliverySettings, Demand, JobChange, KeyReads, PlannedRead, RecordKey, ReleaseBackoff,
+    SpanContent, UnfinishedRange,
 };
 pub(crate) use self::member_record::read as read_member_record;
+pub(crate) use self::parts::Part;
+use self::parts::{Changes, Parts, SLOTS};
 pub(crate) use self::record::read as read_record;
 use crate::assignor::Partition;
 use crate::clock::Now;
 use crate::consumer::ConsumerGroup;
 use crate::encoding::Record;
 use crate::group::events::Events;
+use crate::group::failed_jobs::FailedJobs;
 use crate::group::share_state::{
     ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange,
 };
 use crate::group::shared::Shared;
+
+/// A window with more ranges is stored as changes.
+const SNAPSHOT_RANGES_MAX: usize = 4;
 
 /// A snapshot with the time at which it was stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,6 +58,8 @@ pub(crate) struct Stored {
     /// The topic's partition count when the group first stored state for that topic. `None` below level 9 of
     /// `chronik.version`.
     initial_partitions: Option<i32>,
+    /// The slot for the next changes to the snapshot.
+    next_slot: u32,
 }
 
 impl Stored {
@@ -61,6 +73,7 @@ pub(crate) struct ShareGroup {
     id: Str,
     pub(crate) members: ConsumerGroup,
     states: BTreeMap<Partition, Stored>,
+    parts: BTreeMap<Partition, Parts>,
     state_bytes: usize,
 }
 
@@ -75,6 +88,7 @@ impl ShareGroup {
                 events,
             ),
             states: BTreeMap::new(),
+            parts: BTreeMap::new(),
             state_bytes: 0,
         }
     }
@@ -95,10 +109,24 @@ impl ShareGroup {
         shared.charge.change(before, after);
     }
 
+    pub(crate) fn replay_part(&mut self, shared: &mut Shared, partition: Partition, part: Part) {
+        let mut stored = self.states.get_mut(&partition);
+        let parts = self.parts.entry(partition).or_default();
+        let before = parts.weight() + stored.as_deref().map_or(0, Stored::weight);
+        parts.replay(part, stored.as_deref_mut());
+        let after = parts.weight() + stored.as_deref().map_or(0, Stored::weight);
+        if parts.is_empty() {
+            self.parts.remove(&partition);
+        }
+        self.state_bytes = self.state_bytes - before + after;
+        shared.charge.change(before, after);
+    }
+
     /// Drops all members and states, with their memory and timers.
     pub(crate) fn clear(&mut self, shared: &mut Shared) {
         self.members.clear(shared);
         self.states.clear();
+        self.parts.clear();
         shared
             .charge
             .change(std::mem::take(&mut self.state_bytes), 0);
@@ -109,13 +137,42 @@ impl ShareGroup {
     }
 
     pub(crate) fn has_state(&self) -> bool {
-        !self.states.is_empty()
+        !self.states.is_empty() || !self.parts.is_empty()
     }
 
     pub(crate) const fn state_bytes(&self) -> usize {
         self.state_bytes
     }
 
+    /// Collects tombstones for the parts of the chosen partitions. Returns false if they fill the batch: the caller must
+    /// then keep the snapshots, and let the client send its request again.
+    pub(crate) fn delete_parts(
+        &self,
+        shared: &mut Shared,
+        is_chosen: impl Fn(&Partition) -> bool,
+    ) -> bool {
+        let mut tombstones = self.part_tombstones(is_chosen).peekable();
+        tombstones.peek().is_none()
+            || tombstones.all(|record| shared.record_if_it_fits(record))
+                && !shared.is_batch_half_full()
+    }
+
+    fn part_tombstones(
+        &self,
+        is_chosen: impl Fn(&Partition) -> bool,
+    ) -> impl Iterator<Item = Result<Record, EncodeError>> {
+        let chosen = self
+            .parts
+            .iter()
+            .filter(move |(partition, _)| is_chosen(partition));
+        chosen.flat_map(|(partition, parts)| {
+            parts
+                .tombstones()
+                .map(|part| part.write(&self.id, *partition))
+        })
+    }
+
+    /// The tombstones of the group, without those of [`Self::delete_parts`].
     pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
         let states = self.states.keys();
         let states = states.map(|partition| record::write(&self.id, *partition, None));
@@ -146,6 +203,9 @@ impl ShareGroup {
                     loaded.ranges.clear();
                 }
                 self.store(shared, now, partition, loaded.clone());
+                if !BrokenVariant::FailedJobsLost.is_active() {
+                    loaded.failed = self.failed(partition).pages().cloned().collect();
+                }
                 Ok(Some(loaded))
             }
             (
@@ -170,10 +230,13 @@ impl ShareGroup {
                 self.store(shared, now, partition, loaded.clone());
                 Ok(Some(loaded))
             }
-            (ShareOperation::Write(snapshot), Some(stored)) if snapshot.owner == stored.owner => {
+            (ShareOperation::Write(mut snapshot), Some(stored))
+                if snapshot.owner == stored.owner =>
+            {
                 // A snapshot that arrives after a later one is skipped, because the later snapshot contains its
                 // changes.
                 if snapshot.sequence.wrapping_sub(stored.sequence) > 0 {
+                    self.store_failed_jobs(shared, partition, &mut snapshot)?;
                     self.store(shared, now, partition, snapshot);
                 }
                 Ok(None)
@@ -183,7 +246,37 @@ impl ShareGroup {
         }
     }
 
-    /// Collects the record that makes `start` the next offset to deliver.
+    fn failed(&self, partition: Partition) -> Arc<FailedJobs> {
+        self.parts
+            .get(&partition)
+            .map_or_else(Arc::default, |parts| Arc::clone(&parts.failed))
+    }
+
+    /// Takes the pages out of a snapshot, and collects the records of those that have changed.
+    fn store_failed_jobs(
+        &self,
+        shared: &mut Shared,
+        partition: Partition,
+        snapshot: &mut ShareSnapshot,
+    ) -> Result<(), ErrorCode> {
+        let mut pages = std::mem::take(&mut snapshot.failed);
+        let known = self.failed(partition);
+        pages.retain(|page| *page != known.page(page.name()));
+        let before: usize = pages
+            .iter()
+            .map(|page| known.page(page.name()).weight())
+            .sum();
+        let after: usize = pages.iter().map(|page| page.weight()).sum();
+        if after > before && !shared.charge.fits_for_existing(after - before) {
+            return Err(ErrorCode::GroupMaxSizeReached);
+        }
+        for page in pages {
+            shared.record(Part::Page(page).write(&self.id, partition));
+        }
+        Ok(())
+    }
+
+    /// Collects the record that makes `start` the next offset to deliver. Failed jobs stay.
     pub(crate) fn reset(&self, shared: &mut Shared, now: Now, partition: Partition, start: Offset) {
         let stored = self
             .states
@@ -195,8 +288,18 @@ impl ShareGroup {
         self.store(shared, now, partition, ShareSnapshot::at(owner, start));
     }
 
-    /// Collects tombstones for all partition states of these topics, and returns the deleted offsets.
-    pub(crate) fn delete(&self, shared: &mut Shared, topics: &[TopicId]) -> Vec<ShareOffset> {
+    /// Collects tombstones for all partition states of these topics, and returns the deleted offsets. Returns `None` if
+    /// more batches are needed.
+    pub(crate) fn delete(
+        &self,
+        shared: &mut Shared,
+        topics: &[TopicId],
+    ) -> Option<Vec<ShareOffset>> {
+        if !self.delete_parts(shared, |partition| {
+            topics.binary_search(&partition.topic).is_ok()
+        }) {
+            return None;
+        }
         let deleted = self
             .stored_offsets()
             .filter(|offset| topics.binary_search(&offset.topic).is_ok());
@@ -206,10 +309,49 @@ impl ShareGroup {
             let index = offset.partition.get();
             shared.record(record::write(&self.id, Partition { topic, index }, None));
         }
-        deleted
+        Some(deleted)
     }
 
-    fn store(&self, shared: &mut Shared, now: Now, partition: Partition, snapshot: ShareSnapshot) {
+    /// Collects the records that store a window: a snapshot, the changes since the last write, or both.
+    fn store(
+        &self,
+        shared: &mut Shared,
+        now: Now,
+        partition: Partition,
+        mut snapshot: ShareSnapshot,
+    ) {
+        if snapshot.ranges.len() <= SNAPSHOT_RANGES_MAX
+            || !shared.cluster.has_level(ChronikVersion::SafeDefaults)
+        {
+            return self.store_snapshot(shared, now, partition, snapshot);
+        }
+        let mut changes = Changes {
+            sequence: snapshot.sequence,
+            start: snapshot.start,
+            written_at: now.wall,
+            ranges: std::mem::take(&mut snapshot.ranges),
+        };
+        let own = self.states.get(&partition);
+        let own = own.filter(|own| own.snapshot.owner == snapshot.owner && own.next_slot < SLOTS);
+        match own {
+            Some(own) => {
+                changes.ranges =
+                    changes::between(&own.snapshot.ranges, &changes.ranges, changes.start.get())
+            }
+            // The ranges follow as changes to an empty snapshot, because those are encoded in a fifth of the bytes.
+            None => self.store_snapshot(shared, now, partition, snapshot),
+        }
+        let slot = own.map_or(0, |own| own.next_slot);
+        shared.record(Part::Changes(slot, Some(changes)).write(&self.id, partition));
+    }
+
+    fn store_snapshot(
+        &self,
+        shared: &mut Shared,
+        now: Now,
+        partition: Partition,
+        snapshot: ShareSnapshot,
+    ) {
         let own = self.states.get(&partition);
         let known = own.and_then(|state| state.initial_partitions);
         let known = known.or_else(|| self.initial_partitions(shared, partition.topic));
@@ -222,6 +364,7 @@ impl ShareGroup {
             snapshot,
             written_at: now.wall,
             initial_partitions: known.or_else(|| has_level.then(current)),
+            next_slot: 0,
         };
         shared.record(record::write(&self.id, partition, Some(&value)));
     }
@@ -256,6 +399,7 @@ impl ShareGroup {
                 start: Offset::new(0),
                 finished: 0,
                 leader_epoch: 0,
+                failed: Arc::default(),
             }));
         }
         offsets
@@ -268,6 +412,7 @@ impl ShareGroup {
             start: stored.snapshot.start,
             finished: stored.snapshot.finished(),
             leader_epoch: stored.snapshot.owner.leader_epoch,
+            failed: self.failed(*partition),
         })
     }
 
@@ -296,7 +441,12 @@ impl ShareGroup {
 
     /// Returns tombstones for the states of deleted topics, or for all states once the group has been empty and
     /// unchanged for the retention of its offsets.
-    pub(crate) fn expired(&self, shared: &Shared, now: Now) -> Vec<Result<Record, EncodeError>> {
+    pub(crate) fn expired(
+        &self,
+        shared: &Shared,
+        now: Now,
+        max: usize,
+    ) -> Vec<Result<Record, EncodeError>> {
         let last_use = self.last_use();
         let is_old = |at: Timestamp| {
             let age = now.wall.as_millis().saturating_sub(at.as_millis());
@@ -307,12 +457,12 @@ impl ShareGroup {
         let is_expired = self.members.members() == 0 && last_use.is_some_and(is_old);
         let has_metadata = shared.cluster.version() > 0;
         let is_deleted = |topic| has_metadata && shared.cluster.topic_name(topic).is_none();
-        let expired = self
-            .states
-            .keys()
-            .filter(|partition| is_expired || is_deleted(partition.topic));
-        expired
-            .map(|partition| record::write(&self.id, *partition, None))
+        let is_due = |partition: &Partition| is_expired || is_deleted(partition.topic);
+        let expired = self.states.keys().filter(|partition| is_due(partition));
+        let expired = expired.map(|partition| record::write(&self.id, *partition, None));
+        self.part_tombstones(is_due)
+            .chain(expired)
+            .take(max)
             .collect()
     }
 }

@@ -1,6 +1,6 @@
 //! Prepares the copy of each record: its topic, its partition, its timestamp and its schema ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use chronik_types::{PartitionId, Timestamp};
 
 use crate::placement::Placement;
 use crate::redrive::DeadLetter;
+use crate::superseded::{Letters, Position};
 use crate::{CopyError, OtherReaders, PartitionChoice, Partitioner, Schemas, Skip, TopicLimits};
 use chronik_client::partitioners::{Ends, Sample};
 
@@ -34,6 +35,8 @@ pub enum Route {
         returns_max: u32,
         /// The topics that the letters may name. `None` allows any.
         topics: Option<Vec<String>>,
+        /// Whether a letter that would change a key of a compacted topic is skipped. Otherwise it is an error.
+        skips_superseded: bool,
     },
 }
 
@@ -80,6 +83,8 @@ pub struct Copier {
     /// `None` if the schema ids are copied unchanged.
     schemas: Option<Schemas>,
     destinations: BTreeMap<Arc<str>, Destination>,
+    /// The result of [`Self::find_superseded`].
+    superseded: BTreeSet<Position>,
     warnings: Vec<String>,
 }
 
@@ -92,6 +97,8 @@ struct Destination {
     bytes: BTreeMap<PartitionId, u64>,
     /// Only a redrive has these.
     readers: Option<OtherReaders>,
+    /// The checked letters, if the topic is compacted.
+    letters: Letters,
 }
 
 impl Copier {
@@ -111,6 +118,7 @@ impl Copier {
             source: Sample::take(source, (topic, &described), Ends::Both).await,
             schemas,
             destinations: BTreeMap::new(),
+            superseded: BTreeSet::new(),
             warnings: Vec::new(),
             options,
         };
@@ -218,20 +226,61 @@ impl Copier {
             placement,
             bytes: BTreeMap::new(),
             readers,
+            letters: Letters::default(),
         })
     }
 
-    /// Fails if [`Self::prepare`] would fail because of the record's destination, and returns why it would skip the
-    /// record. It changes nothing in the clusters.
+    /// Fails if [`Self::prepare`] would fail because of the record's destination, and returns that topic, or why it
+    /// would skip the record. It changes nothing in the clusters.
     pub async fn check(
         &mut self,
         record: &FetchedRecord,
         now: Timestamp,
-    ) -> Result<Option<Skip>, CopyError> {
-        Ok(match self.route(record, now).await? {
-            Prepared::Send(_) => None,
-            Prepared::Skip(reason) => Some(reason),
-        })
+    ) -> Result<Result<Arc<str>, Skip>, CopyError> {
+        let topic = match self.route(record, now).await? {
+            Prepared::Send(outgoing) => outgoing.topic,
+            Prepared::Skip(reason) => return Ok(Err(reason)),
+        };
+        if let Some(destination) = self.destinations.get_mut(&topic)
+            && destination.limits.is_compacted
+            && let Route::Redrive {
+                skips_superseded, ..
+            } = self.options.route
+            && (skips_superseded || !self.options.is_forced)
+        {
+            destination.letters.add(record);
+        }
+        Ok(Ok(topic))
+    }
+
+    /// Compares the checked letters with their compacted topics. Fails if one would change its key there, unless such
+    /// letters are skipped. A redrive calls this after it has checked every letter, and before it prepares any.
+    pub async fn find_superseded(&mut self) -> Result<(), CopyError> {
+        for (name, destination) in &mut self.destinations {
+            let letters = std::mem::take(&mut destination.letters);
+            let found = Box::pin(letters.superseded(&self.target, name)).await.map_err(|error| {
+                CopyError::Unsafe(format!(
+                    "the compacted topic {name} cannot be read, so a letter might overwrite a newer value: {error}"
+                ))
+            })?;
+            let is_skipped = matches!(
+                self.options.route,
+                Route::Redrive {
+                    skips_superseded: true,
+                    ..
+                }
+            );
+            if let Some((partition, offset)) = found.iter().min().filter(|_| !is_skipped) {
+                return Err(CopyError::Unsafe(format!(
+                    "{} would overwrite a newer value or a deletion in the compacted topic {name}, first the one at \
+                     offset {offset} of partition {partition}. Pass --skip-superseded to send only the others, or \
+                     --force to overwrite",
+                    counted(found.len(), "letter")
+                )));
+            }
+            self.superseded.extend(found);
+        }
+        Ok(())
     }
 
     /// Returns the copy of a record. This may register the record's schemas.
@@ -288,6 +337,11 @@ impl Copier {
                     .next()
                     .expect("the target is examined first");
                 (destination, record.partition, record.headers.clone())
+            }
+            Route::Redrive { .. }
+                if self.superseded.contains(&(record.partition, record.offset)) =>
+            {
+                return Ok(Prepared::Skip(Skip::Superseded));
             }
             Route::Redrive { returns_max, .. } => {
                 let letter = match DeadLetter::read(record, returns_max) {

@@ -12,6 +12,7 @@ mod limits;
 mod placement;
 mod redrive;
 mod schemas;
+mod superseded;
 
 pub use chronik_client::partitioners::Partitioner;
 pub use copier::{Copier, CopyOptions, Outgoing, Prepared, Route};

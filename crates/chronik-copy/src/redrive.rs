@@ -18,7 +18,7 @@ struct Format {
     topic: &'static str,
     partition: &'static str,
     /// The header that names the failed consumer, and the prefix that makes a group id of its value.
-    group: (&'static str, &'static str),
+    group: Option<(&'static str, &'static str)>,
     /// The prefixes of all headers that describe the failure.
     prefixes: &'static [&'static str],
     /// Spring writes numbers as binary. It also adds its headers again for each retry topic, so the first ones count.
@@ -33,25 +33,25 @@ const SPRING_PREFIXES: &[&str] = &[
     "retry_topic-",
 ];
 
-const FORMATS: [Format; 4] = [
+const FORMATS: [Format; 7] = [
     Format {
         topic: "__dlq.errors.topic",
         partition: "__dlq.errors.partition",
-        group: ("__dlq.errors.group", ""),
+        group: Some(("__dlq.errors.group", "")),
         prefixes: &["__dlq.errors."],
         is_spring: false,
     },
     Format {
         topic: "__connect.errors.topic",
         partition: "__connect.errors.partition",
-        group: ("__connect.errors.connector.name", "connect-"),
+        group: Some(("__connect.errors.connector.name", "connect-")),
         prefixes: &["__connect.errors."],
         is_spring: false,
     },
     Format {
         topic: "kafka_dlt-original-topic",
         partition: "kafka_dlt-original-partition",
-        group: ("kafka_dlt-original-consumer-group", ""),
+        group: Some(("kafka_dlt-original-consumer-group", "")),
         prefixes: SPRING_PREFIXES,
         is_spring: true,
     },
@@ -59,9 +59,38 @@ const FORMATS: [Format; 4] = [
     Format {
         topic: "kafka_original-topic",
         partition: "kafka_original-partition",
-        group: ("kafka_dlt-original-consumer-group", ""),
+        group: Some(("kafka_dlt-original-consumer-group", "")),
         prefixes: SPRING_PREFIXES,
         is_spring: true,
+    },
+    // Spring Cloud Stream.
+    Format {
+        topic: "x-original-topic",
+        partition: "x-original-partition",
+        group: None,
+        prefixes: &[
+            "x-original-topic",
+            "x-original-partition",
+            "x-original-offset",
+            "x-original-timestamp",
+            "x-exception-",
+        ],
+        is_spring: true,
+    },
+    // Quarkus, and other users of SmallRye Reactive Messaging.
+    Format {
+        topic: "dead-letter-topic",
+        partition: "dead-letter-partition",
+        group: None,
+        prefixes: &["dead-letter-"],
+        is_spring: false,
+    },
+    Format {
+        topic: "__streams.errors.topic",
+        partition: "__streams.errors.partition",
+        group: None,
+        prefixes: &["__streams.errors."],
+        is_spring: false,
     },
 ];
 
@@ -74,6 +103,8 @@ pub enum Skip {
     RedriveLimit,
     /// No header names a topic.
     NoOrigin,
+    /// The compacted topic has another value for the letter's key, or none.
+    Superseded,
 }
 
 impl Skip {
@@ -83,6 +114,7 @@ impl Skip {
             Self::NoPayload => "without a payload",
             Self::RedriveLimit => "at the redrive limit",
             Self::NoOrigin => "without a header that names a topic",
+            Self::Superseded => "whose key has changed since",
         }
     }
 }
@@ -158,7 +190,7 @@ impl<'a> DeadLetter<'a> {
 
     /// The group that failed to process the record.
     pub(crate) fn group(&self) -> Option<String> {
-        let (header, prefix) = self.format.group;
+        let (header, prefix) = self.format.group?;
         Some(format!(
             "{prefix}{}",
             self.format.text(self.record, header)?
@@ -294,14 +326,38 @@ mod tests {
             ("kafka_dlt-original-topic", "jobs-retry"),
             ("retry_topic-attempts", "\x03"),
         ];
-        for failure in [&share[..], &connect, &spring] {
+        let cloud_stream = [
+            ("x-original-topic", "jobs"),
+            ("x-original-partition", "\0\0\0\x02"),
+            ("x-exception-fqcn", "E"),
+        ];
+        let quarkus = [
+            ("dead-letter-topic", "jobs"),
+            ("dead-letter-partition", "2"),
+            ("dead-letter-reason", "no"),
+        ];
+        let streams = [
+            ("__streams.errors.topic", "jobs"),
+            ("__streams.errors.partition", "2"),
+        ];
+        for failure in [
+            &share[..],
+            &connect,
+            &spring,
+            &cloud_stream,
+            &quarkus,
+            &streams,
+        ] {
             let letter = record(
                 Some("job"),
                 &[&[("trace", "1"), (COUNT_HEADER, "1")], failure].concat(),
             );
             let letter = DeadLetter::read(&letter, 2).unwrap();
             assert_eq!((letter.topic, letter.partition().get()), ("jobs", 2));
-            assert_eq!(letter.group().unwrap(), "connect-x");
+            assert_eq!(
+                letter.group().as_deref(),
+                letter.format.group.map(|_| "connect-x")
+            );
             assert_eq!(
                 letter.headers(),
                 record(None, &[("trace", "1"), (COUNT_HEADER, "2")]).headers

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_client::Client;
-use chronik_types::words::span;
+use chronik_types::words::{counted, span};
 use serde::Serialize;
 
 /// Whether a change can be undone, with a sentence that says so.
@@ -28,6 +28,17 @@ impl Undo {
             Ok(trash) if trash.kept_ms > 0 => Self::within(trash.kept_ms, ""),
             Ok(trash) => Self::impossible(&trash.obstacle.unwrap_or_default()),
             Err(_) => Self::impossible("this cluster has no trash"),
+        }
+    }
+
+    /// Adds the loss of a share group's failed jobs to the effects of deleting its offsets.
+    pub fn add_failed_jobs(&mut self, effects: &mut Vec<String>, group: &str, jobs: i64) {
+        if let Ok(jobs @ 1..) = usize::try_from(jobs) {
+            effects.push(format!(
+                "this discards {} of group {group}",
+                counted(jobs, "failed job")
+            ));
+            *self = Self::impossible("an undo brings back only the offsets");
         }
     }
 

@@ -295,19 +295,19 @@ codes! {
         OFFSETS_EXPIRED = "offsets_expired", Warning, Some(0),
             "The offsets of a group expired in the last hour.",
             "set the offsets before the consumers start";
-        JOBS_DISCARDED = "jobs_discarded", Warning, Some(1),
-            "A share group without a dead-letter topic has given up on records after their last delivery, or rejects \
-             every record. It lasts for an hour.",
-            "read the workers' logs, and give the group a dead-letter topic";
+        JOBS_FAILED = "jobs_failed", Warning, Some(0),
+            "A share group has jobs that were rejected or are out of delivery attempts. It lasts until they are \
+             retried or discarded, or retention deletes their records.",
+            "read the workers' logs, and then retry or discard the jobs";
         KEY_BLOCKS_PARTITION = "key_blocks_partition", Warning, Some(4),
             "In a share group with key order, the records of a slow or failing key fill a partition's window of record \
              locks, so that other keys wait too.",
             "make the workers accept or reject the records of that key";
         DEAD_LETTERS_DROPPED = "dead_letters_dropped", Problem, Some(0),
-            "A share group drops its dead letters.",
-            "create its dead-letter topic, or correct errors.deadletterqueue.topic.name";
+            "A share group's dead-letter topic has refused letters. Their jobs are kept as failed.",
+            "correct the settings of the dead-letter topic";
         DEAD_LETTERS_AT_RISK = "dead_letters_at_risk", Warning, Some(4),
-            "A share group's dead-letter topic takes no records.",
+            "A share group's dead-letter topic takes no records, so letters wait.",
             "create its dead-letter topic, or correct errors.deadletterqueue.topic.name";
     }
     "Clients" {

@@ -13,6 +13,7 @@ mod rules;
 mod track;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -65,8 +66,16 @@ pub struct PartitionSample {
     pub committed_ms: i64,
     /// The assigned member, as an index into the group's members.
     pub member: Option<usize>,
+    /// Only a share group has these.
+    pub failed_jobs: Option<Arc<dyn FailedJobs>>,
     /// `None` if the leader did not respond.
     pub log: Option<LogInfo>,
+}
+
+/// The failed jobs of a share group in one partition.
+pub trait FailedJobs: std::fmt::Debug + Send + Sync {
+    /// Counts those from this offset on.
+    fn count_from(&self, offset: i64) -> i64;
 }
 
 /// A partition id, and the first offset in that partition that a group has never read.

@@ -12,7 +12,6 @@ pub mod blocking_keys;
 pub mod clients;
 pub mod code;
 pub mod deleted_topics;
-pub mod discards;
 pub mod disk;
 pub mod events;
 pub mod faults;

@@ -75,6 +75,13 @@ impl Migration<'_> {
             wait.keep_waiting(&reasons).await?;
             before = after;
         };
+        let failed = Box::pin(self.target.with_failed_jobs(&groups)).await?;
+        if !failed.is_empty() {
+            self.observer.warning(&format!(
+                "the failed jobs of these share groups are not copied back, so retry or discard them first: {}",
+                some_of(failed.chunk_by(|a, b| a.0 == b.0).map(|of_group| &of_group[0].0))
+            ));
+        }
         let mut returns = Box::pin(self.compare(&pending, &bounds, &groups)).await?;
         let earlier_records = returns
             .iter()

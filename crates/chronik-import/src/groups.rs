@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::{Client, ClientError, Commits, ListedGroup};
+use chronik_client::lag::NamedPartition;
+use chronik_client::{Client, ClientError, Commits, JobAction, ListedGroup};
 use chronik_types::words::some_of;
 use chronik_types::{CONSUMER_OFFSETS, CollectBTree};
 use tokio::task::JoinSet;
@@ -209,6 +210,53 @@ impl Endpoint {
             observer.warning(&format!("{text}: {}", some_of(names)));
         }
         Ok(None)
+    }
+}
+
+impl Endpoint {
+    /// The share groups and partitions that have failed jobs in this cluster.
+    pub(crate) async fn with_failed_jobs(
+        &self,
+        groups: &Groups,
+    ) -> Result<Vec<(String, NamedPartition)>, Error> {
+        let mut found = Vec::new();
+        for (name, starts) in groups
+            .commits
+            .iter()
+            .filter(|(name, _)| groups.shares.contains(*name))
+        {
+            let positions = async {
+                self.client
+                    .group_positions(&self.client.describe_group(name).await?)
+                    .await
+            };
+            let positions = Box::pin(positions)
+                .await
+                .map_err(|error| self.error(error))?;
+            let partitions = positions
+                .failed_jobs
+                .into_keys()
+                .filter(|partition| starts.contains_key(partition));
+            found.extend(partitions.map(|partition| (name.clone(), partition)));
+        }
+        Ok(found)
+    }
+
+    /// Gives this cluster the failed jobs that the share groups have in `from`. They must have their start offsets here.
+    pub(crate) async fn copy_failed_jobs(&self, from: &Self, groups: &Groups) -> Result<(), Error> {
+        for (name, partition) in from.with_failed_jobs(groups).await? {
+            let jobs = from
+                .client
+                .failed_jobs(&name, &partition)
+                .await
+                .map_err(|error| from.error(error))?;
+            let copied = self
+                .client
+                .change_jobs(&name, &partition, JobAction::Restore, &jobs)
+                .await;
+            copied.map_err(|error| self.error(error))?;
+        }
+        Ok(())
     }
 }
 

@@ -110,6 +110,7 @@ impl Migration<'_> {
             if options.quiet.brings_groups {
                 Box::pin(self.delete_vanished_offsets(&pending.topics, &groups.commits)).await?;
                 self.warn_of_share_groups(&pending, bounds, groups);
+                Box::pin(self.target.copy_failed_jobs(&self.source, groups)).await?;
                 let refused = Box::pin(GroupSettings::default().copy(self)).await?;
                 refused.into_iter().for_each(|text| self.warn_once(text));
             }

@@ -26,6 +26,7 @@ mod record;
 mod retain;
 mod rewrite;
 mod stream;
+mod unpacked;
 mod validate;
 
 pub use builder::{
@@ -39,9 +40,10 @@ pub use header::{
 };
 pub use recompress::recompress;
 pub use record::{Record, RecordHeader, RecordIter, is_abort_marker};
-pub use retain::{StoredRecord, for_each_record, retain, retain_uncompressed, without_records};
+pub use retain::{StoredRecord, for_each_record, retain, without_records};
 pub use rewrite::rewrite_demand;
 pub use stream::read_demand;
+pub use unpacked::UnpackedBatch;
 pub use validate::{RecordInfo, RecordSummary, find_record, inspect_records, validate};
 
 /// Computes the CRC-32C, with the processor's CRC instruction if it has one.

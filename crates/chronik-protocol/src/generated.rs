@@ -25,6 +25,8 @@ pub mod alter_security_request;
 pub mod alter_security_response;
 pub mod alter_share_group_offsets_request;
 pub mod alter_share_group_offsets_response;
+pub mod alter_share_jobs_request;
+pub mod alter_share_jobs_response;
 pub mod alter_trash_request;
 pub mod alter_trash_response;
 pub mod alter_user_scram_credentials_request;
@@ -97,6 +99,8 @@ pub mod describe_share_delivery_request;
 pub mod describe_share_delivery_response;
 pub mod describe_share_group_offsets_request;
 pub mod describe_share_group_offsets_response;
+pub mod describe_share_jobs_request;
+pub mod describe_share_jobs_response;
 pub mod describe_tables_request;
 pub mod describe_tables_response;
 pub mod describe_topic_partitions_request;
@@ -190,6 +194,8 @@ pub mod sasl_handshake_request;
 pub mod sasl_handshake_response;
 pub mod share_acknowledge_request;
 pub mod share_acknowledge_response;
+pub mod share_changes_value;
+pub mod share_failed_jobs_value;
 pub mod share_fetch_request;
 pub mod share_fetch_response;
 pub mod share_group_current_member_assignment_key;
@@ -206,6 +212,7 @@ pub mod share_group_target_assignment_member_key;
 pub mod share_group_target_assignment_member_value;
 pub mod share_group_target_assignment_metadata_key;
 pub mod share_group_target_assignment_metadata_value;
+pub mod share_part_key;
 pub mod share_snapshot_key;
 pub mod share_snapshot_value;
 pub mod streams_group_current_member_assignment_key;
@@ -265,6 +272,8 @@ pub use alter_security_request::AlterSecurityRequest;
 pub use alter_security_response::AlterSecurityResponse;
 pub use alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 pub use alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
+pub use alter_share_jobs_request::AlterShareJobsRequest;
+pub use alter_share_jobs_response::AlterShareJobsResponse;
 pub use alter_trash_request::AlterTrashRequest;
 pub use alter_trash_response::AlterTrashResponse;
 pub use alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
@@ -337,6 +346,8 @@ pub use describe_share_delivery_request::DescribeShareDeliveryRequest;
 pub use describe_share_delivery_response::DescribeShareDeliveryResponse;
 pub use describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest;
 pub use describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
+pub use describe_share_jobs_request::DescribeShareJobsRequest;
+pub use describe_share_jobs_response::DescribeShareJobsResponse;
 pub use describe_tables_request::DescribeTablesRequest;
 pub use describe_tables_response::DescribeTablesResponse;
 pub use describe_topic_partitions_request::DescribeTopicPartitionsRequest;
@@ -430,6 +441,8 @@ pub use sasl_handshake_request::SaslHandshakeRequest;
 pub use sasl_handshake_response::SaslHandshakeResponse;
 pub use share_acknowledge_request::ShareAcknowledgeRequest;
 pub use share_acknowledge_response::ShareAcknowledgeResponse;
+pub use share_changes_value::ShareChangesValue;
+pub use share_failed_jobs_value::ShareFailedJobsValue;
 pub use share_fetch_request::ShareFetchRequest;
 pub use share_fetch_response::ShareFetchResponse;
 pub use share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey;
@@ -446,6 +459,7 @@ pub use share_group_target_assignment_member_key::ShareGroupTargetAssignmentMemb
 pub use share_group_target_assignment_member_value::ShareGroupTargetAssignmentMemberValue;
 pub use share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey;
 pub use share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue;
+pub use share_part_key::SharePartKey;
 pub use share_snapshot_key::ShareSnapshotKey;
 pub use share_snapshot_value::ShareSnapshotValue;
 pub use streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey;
@@ -511,6 +525,8 @@ macro_rules! for_each_message {
                     AlterSecurityResponse
                     AlterShareGroupOffsetsRequest
                     AlterShareGroupOffsetsResponse
+                    AlterShareJobsRequest
+                    AlterShareJobsResponse
                     AlterTrashRequest
                     AlterTrashResponse
                     AlterUserScramCredentialsRequest
@@ -583,6 +599,8 @@ macro_rules! for_each_message {
                     DescribeShareDeliveryResponse
                     DescribeShareGroupOffsetsRequest
                     DescribeShareGroupOffsetsResponse
+                    DescribeShareJobsRequest
+                    DescribeShareJobsResponse
                     DescribeTablesRequest
                     DescribeTablesResponse
                     DescribeTopicPartitionsRequest
@@ -676,6 +694,8 @@ macro_rules! for_each_message {
                     SaslHandshakeResponse
                     ShareAcknowledgeRequest
                     ShareAcknowledgeResponse
+                    ShareChangesValue
+                    ShareFailedJobsValue
                     ShareFetchRequest
                     ShareFetchResponse
                     ShareGroupCurrentMemberAssignmentKey
@@ -692,6 +712,7 @@ macro_rules! for_each_message {
                     ShareGroupTargetAssignmentMemberValue
                     ShareGroupTargetAssignmentMetadataKey
                     ShareGroupTargetAssignmentMetadataValue
+                    SharePartKey
                     ShareSnapshotKey
                     ShareSnapshotValue
                     StreamsGroupCurrentMemberAssignmentKey

@@ -13,6 +13,7 @@ mod compression;
 mod decoder;
 mod encoder;
 mod extension;
+mod failed_page;
 mod frame;
 #[allow(
     clippy::field_reassign_with_default,
@@ -28,14 +29,15 @@ pub use assignment::{as_classic_description, decode_assignment, encode_assignmen
 pub use batch::{
     BatchBuilder, BatchError, BatchHeader, BatchIter, Excerpt, ProducerStamp, RECOVERY_GAP, Record,
     RecordContents, RecordHeader, RecordInfo, RecordIter, RecordProblem, RecordSummary,
-    StoredRecord, TimestampType, empty_batch, filler_batch, find_record, for_each_record,
-    inspect_contents, inspect_records, is_abort_marker, marker_batch, read_demand, recompress,
-    retain, retain_uncompressed, rewrite_base_offset_and_epoch, rewrite_demand,
-    set_log_append_time, set_max_timestamp, set_producer, validate, without_records,
+    StoredRecord, TimestampType, UnpackedBatch, empty_batch, filler_batch, find_record,
+    for_each_record, inspect_contents, inspect_records, is_abort_marker, marker_batch, read_demand,
+    recompress, retain, rewrite_base_offset_and_epoch, rewrite_demand, set_log_append_time,
+    set_max_timestamp, set_producer, validate, without_records,
 };
 pub use compression::{Codec, CodecDemand, CodecLimits, Compression};
 pub use decoder::{DecodeError, Decoder, Limits, Trailing};
 pub use encoder::{EncodeError, Encoder};
+pub use failed_page::{FailedCounts, FailedPage, FailedRange, Failure};
 pub use frame::{
     HeaderError, RequestFrame, decode_request_header, decode_response, decode_response_header,
     encode_request, encode_response, encode_response_around,
@@ -43,4 +45,5 @@ pub use frame::{
 pub use generated::ApiKey;
 pub use rope::Rope;
 pub use text::Str;
+pub use varint::{pack_varints, unpack_varints};
 pub use wire::{Message, Nullable, Request, Response, Wire};

@@ -4,7 +4,7 @@
 //! the end. Overlong encodings (padded with `0x80 0x00`) are accepted, as in Kafka. Bits that exceed the type are
 //! rejected, whereas Kafka drops them silently.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 /// The reason why a varint cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +60,26 @@ fn read(input: &[u8], max: usize) -> Result<(u64, usize), VarintError> {
     } else {
         VarintError::Overflow
     })
+}
+
+/// Encodes numbers as a sequence of zigzag varints.
+pub fn pack_varints(numbers: impl IntoIterator<Item = i64>) -> Bytes {
+    let mut out = BytesMut::new();
+    for number in numbers {
+        put_i64(&mut out, number);
+    }
+    Bytes::copy_from_slice(&out)
+}
+
+/// Decodes the result of [`pack_varints`]. Returns `None` if the input is malformed.
+pub fn unpack_varints(mut input: &[u8]) -> Option<Vec<i64>> {
+    let mut numbers = Vec::with_capacity(input.len());
+    while !input.is_empty() {
+        let (number, used) = read_i64(input).ok()?;
+        numbers.push(number);
+        input = &input[used..];
+    }
+    Some(numbers)
 }
 
 /// Appends an unsigned integer.

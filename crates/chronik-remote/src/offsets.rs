@@ -5,8 +5,11 @@
 //! group     name string, type string, list of position
 //! position  topic id uuid, partition i32, offset i64, metadata string
 //! ```
+//! In format 2, there follows for each position a list of pages of failed jobs: name i64, size u32, bytes.
+//!
 //! The time in a snapshot's version is taken after the offsets were read.
 
+use bytes::Bytes;
 use chronik_types::Offset;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 
@@ -21,6 +24,8 @@ pub struct Position {
     pub offset: Offset,
     /// The metadata string that the consumer committed with the offset.
     pub metadata: String,
+    /// A share group's failed jobs, as the coordinator stores them: the name and the content of each page.
+    pub failed_jobs: Vec<(i64, Bytes)>,
 }
 
 /// The offsets of one group.
@@ -43,8 +48,22 @@ pub struct Snapshot {
     pub groups: Vec<GroupOffsets>,
 }
 
+impl Snapshot {
+    fn positions(&self) -> impl Iterator<Item = &Position> {
+        self.groups.iter().flat_map(|group| &group.positions)
+    }
+}
+
 impl Object for Snapshot {
     const KIND: u8 = 5;
+    const NEWEST_FORMAT: u8 = 2;
+
+    fn format(&self) -> u8 {
+        1 + u8::from(
+            self.positions()
+                .any(|position| !position.failed_jobs.is_empty()),
+        )
+    }
 
     fn write(&self, w: &mut Writer) {
         w.option(self.previous, Version::write);
@@ -57,6 +76,14 @@ impl Object for Snapshot {
                 w.str(&position.metadata);
             });
         });
+        if self.format() == 2 {
+            for position in self.positions() {
+                w.list(position.failed_jobs.iter(), |w, (name, page)| {
+                    w.i64(*name);
+                    w.sized(|w| w.bytes.extend_from_slice(page));
+                });
+            }
+        }
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -65,6 +92,7 @@ impl Object for Snapshot {
                 partition_key: read_partition_key(r)?,
                 offset: Offset::new(r.i64()?),
                 metadata: r.str()?,
+                failed_jobs: Vec::new(),
             })
         };
         let group = |r: &mut Reader<'_>| {
@@ -74,9 +102,14 @@ impl Object for Snapshot {
                 positions: r.list(position)?,
             })
         };
-        Ok(Self {
-            previous: r.option(Version::read)?,
-            groups: r.list(group)?,
-        })
+        let previous = r.option(Version::read)?;
+        let mut groups = r.list(group)?;
+        if !r.is_empty() {
+            for position in groups.iter_mut().flat_map(|group| &mut group.positions) {
+                position.failed_jobs =
+                    r.list(|r| Ok((r.i64()?, Bytes::copy_from_slice(r.sized()?.rest()))))?;
+            }
+        }
+        Ok(Self { previous, groups })
     }
 }

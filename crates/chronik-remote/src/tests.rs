@@ -54,6 +54,7 @@ pub(crate) fn group(name: &str, offset: i64) -> GroupOffsets {
         name: name.to_owned(),
         group_type: "consumer".to_owned(),
         positions: vec![Position {
+            failed_jobs: Vec::new(),
             partition_key: PARTITION,
             offset: Offset::new(offset),
             metadata: "m".to_owned(),
@@ -138,6 +139,9 @@ fn stored_objects_of_format_1_are_read_and_damage_is_noticed() {
         groups: vec![group("billing", 12)],
     };
     assert_stored("snapshot", &snapshot);
+    let mut with_failed_jobs = snapshot;
+    with_failed_jobs.groups[0].positions[0].failed_jobs = vec![(1, b"\x02\x02\x12\x06"[..].into())];
+    assert_stored_in("format-2", "snapshot", &with_failed_jobs);
     let index = NodeIndex {
         sampled: time(100),
         base: Some(version(1, 50)),

@@ -194,6 +194,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<security::record_copied_acls::RecordCopiedAcls>(),
     Api::of::<trash::DescribeTrash>(),
     Api::of::<trash::AlterTrash>(),
+    Api::of::<share::jobs::DescribeShareJobs>(),
+    Api::of::<share::jobs::AlterShareJobs>(),
 ];
 
 /// One API: its versions and its handler.
@@ -482,7 +484,10 @@ pub(crate) async fn admit(
         && (api.needs.is_administrative(api_key)
             || matches!(
                 api_key,
-                ApiKey::EraseTableRows | ApiKey::AlterShareGroupOffsets | ApiKey::RecoverQuorum
+                ApiKey::EraseTableRows
+                    | ApiKey::AlterShareGroupOffsets
+                    | ApiKey::AlterShareJobs
+                    | ApiKey::RecoverQuorum
             ));
     let context = Context {
         allowing_groups: collects_groups.then(Arc::default),

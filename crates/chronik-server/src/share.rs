@@ -4,7 +4,7 @@
 //! - `key_memory`: the share of the memory for keys that each partition with key order gets.
 //! - `sessions`: the partitions that each member fetches.
 //! - `store`: loads and saves the state through the group's coordinator (I16); `wire` has the peer messages.
-//! - `dead_letters`: writes the records that a group gives up on to its dead-letter topic.
+//! - `dead_letters`: writes a group's failed jobs to its dead-letter topic.
 //! - `dead_letter_topic`: whether a topic may receive dead letters.
 //! - `activity`: each group's counts of delivered and dropped records on this node, for the status and the console.
 //!
@@ -75,6 +75,7 @@ pub(crate) struct Shares {
 struct Counters {
     delivered: AtomicU64,
     timed_out: AtomicU64,
+    failed: AtomicU64,
     dead_letters_written: AtomicU64,
     dead_letters_dropped: AtomicU64,
 }
@@ -110,8 +111,13 @@ impl ShareGroup {
 
     /// Returns a partition if it is loaded and this node still owns it, as far as the node knows.
     pub(crate) fn partition(&self, key: PartitionKey) -> Option<Arc<SharePartition>> {
-        let partition = self.partitions.lock().get(&key).cloned();
-        partition.filter(|partition| partition.is_current())
+        self.last_loaded(key)
+            .filter(|partition| partition.is_current())
+    }
+
+    /// Returns a partition that may be outdated, or withheld from members during a restore or an undo.
+    pub(crate) fn last_loaded(&self, key: PartitionKey) -> Option<Arc<SharePartition>> {
+        self.partitions.lock().get(&key).cloned()
     }
 
     pub(crate) fn partitions(&self) -> Vec<Arc<SharePartition>> {
@@ -192,6 +198,7 @@ impl Shares {
         for (event, counter) in [
             ("delivered", &self.counters.delivered),
             ("lock_timed_out", &self.counters.timed_out),
+            ("failed", &self.counters.failed),
             ("dead_letter_written", &self.counters.dead_letters_written),
             ("dead_letter_dropped", &self.counters.dead_letters_dropped),
         ] {

@@ -221,6 +221,7 @@ fn describe(outcome: Outcome, operation: &Operation) -> String {
         Operation::GroupLives { group, .. } => format!("{group} lives"),
         other @ (Operation::Assign { .. }
         | Operation::Acquire { .. }
-        | Operation::Accept { .. }) => format!("{other:?}"),
+        | Operation::Accept { .. }
+        | Operation::Reject { .. }) => format!("{other:?}"),
     }
 }

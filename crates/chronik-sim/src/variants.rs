@@ -75,6 +75,7 @@ pub const CASES: &[Case] = &[
     case("acquired-stored-as-accepted", BrokenVariant::AcquiredStoredAsAccepted, Groups, 40),
     case("share-locks-never-expire", BrokenVariant::ShareLocksNeverExpire, Groups, 20),
     case("release-frees-key", BrokenVariant::ReleaseFreesKey, Groups, 20),
+    case("failed-jobs-lost", BrokenVariant::FailedJobsLost, Groups, 20),
     case("schema-id-before-commit", BrokenVariant::SchemaIdBeforeCommit, Registry, 20),
     case("upload-past-last-stable-offset", BrokenVariant::UploadPastLastStableOffset, Backup, 20),
     case("lost-records-overwritten", BrokenVariant::LostRecordsOverwritten, Backup, 20),

@@ -87,7 +87,7 @@ pub enum ChronikVersion {
     /// replication factor grow with the cluster. Markers carry the time of their transaction's decision, and recovered
     /// topics have `chronik.import.recovered`. Nodes that support this level share their settings that delete,
     /// and their protections. They serve AlterSecurity, RecordCopiedAcls and the peer message for the protections.
-    /// The trash has its records and requests from this level on.
+    /// The trash has its records and requests from this level on, and share groups store failed jobs and changes.
     SafeDefaults = 28,
 }
 

@@ -114,6 +114,8 @@ pub enum BrokenVariant {
     ShareLocksNeverExpire,
     /// In a share group with key order, a record that waits for its next delivery does not hold up its key.
     ReleaseFreesKey,
+    /// A new leader does not get the failed jobs of a share group.
+    FailedJobsLost,
     /// The schema registry returns an id before its record is committed.
     SchemaIdBeforeCommit,
     /// The backup uploads records beyond the last stable offset.

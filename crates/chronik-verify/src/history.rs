@@ -204,6 +204,12 @@ pub enum Operation {
         at: TopicPartition,
         offsets: Vec<u64>,
     },
+    /// A member of a share group rejected a record. It may be retried or discarded afterwards.
+    Reject {
+        group: String,
+        at: TopicPartition,
+        offset: u64,
+    },
     /// From `invoked` to `returned`, nothing disturbed the group, and it had live members that subscribed to these
     /// partitions. The period was long enough for the group to become stable.
     GroupLives {

@@ -298,6 +298,13 @@ impl Run {
                 let stop = stop.subscribe();
                 members.spawn(async move { group.run_member(consumer, lifetime, stop).await });
             }
+            let (group, client, workload, stop) = (
+                Arc::clone(group),
+                self.connect().await?,
+                self.workload.clone(),
+                stop.subscribe(),
+            );
+            members.spawn(async move { group.change_failed_jobs(client, workload, stop).await });
         }
         Ok(members)
     }
@@ -360,6 +367,14 @@ impl Run {
         }
         for group in &self.share_groups {
             if timeout(limit, group.wait_for_offsets(ends)).await.is_err() {
+                if let Some((partition, offset)) = group.lost_job() {
+                    let text = format!(
+                        "{} rejected offset {offset} of partition {partition}, and it was not accepted or discarded \
+                         within {limit:?}",
+                        group.name()
+                    );
+                    return recorder.named_violation("lost job", text);
+                }
                 let text = format!(
                     "{} did not receive every record within {limit:?}",
                     group.name()

@@ -3,16 +3,21 @@
 //! The members release some records once, and the broker must deliver those records again. A member acknowledges the
 //! records of each poll before it begins the next poll. A fetch therefore never begins before the poll that returns its
 //! records.
+//!
+//! If the cluster keeps failed jobs, the members also reject some records once, and those are retried or discarded. Every
+//! job must end accepted, failed or discarded (I28).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_client::{
-    Acquire, Client, ClientError, ConfigChange, ConfigTarget, FetchedRecord, ShareConsumer,
+    Acquire, Client, ClientError, ConfigChange, ConfigTarget, FetchedRecord, JobAction,
+    ShareConsumer,
 };
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::group::Consumer;
 use crate::history::TopicPartition;
@@ -21,6 +26,11 @@ use crate::{Operation, Outcome, Workload};
 const RECORDS_PER_POLL: u32 = 100;
 /// The last record of a poll is released if its offset is a multiple of this.
 const RELEASE_EVERY: i64 = 10;
+/// The last record of a poll is rejected if its offset leaves this remainder instead.
+const REJECT_REMAINDER: i64 = 5;
+/// A failed job is discarded if its offset is a multiple of this, and is otherwise retried.
+const DISCARD_EVERY: i64 = 3;
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const ORDER_CONFIG: &str = "chronik.share.order";
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -29,16 +39,18 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct ShareGroup {
     name: String,
     has_key_order: bool,
+    keeps_failed_jobs: AtomicBool,
     progress: watch::Sender<BTreeMap<PartitionId, Progress>>,
 }
 
-/// The records of one partition for which an acceptance was sent. The outcome of the acceptance may be unknown.
+/// The records of one partition for which an acceptance or a discard was sent. Its outcome may be unknown.
 #[derive(Debug, Default)]
 struct Progress {
     /// An acceptance was sent for every record below this offset.
     start: i64,
     above_start: BTreeSet<i64>,
     last_released: Option<i64>,
+    rejected: BTreeSet<i64>,
 }
 
 impl Progress {
@@ -68,6 +80,7 @@ impl ShareGroup {
         Self {
             name,
             has_key_order,
+            keeps_failed_jobs: AtomicBool::new(false),
             progress,
         }
     }
@@ -89,7 +102,71 @@ impl ShareGroup {
             ConfigChange::Set(ORDER_CONFIG.to_owned(), "key".to_owned()),
         )
         .await?;
-        client.set_share_group_offsets(&self.name, &offsets).await
+        client.set_share_group_offsets(&self.name, &offsets).await?;
+        // Apache Kafka and earlier feature levels have no failed jobs.
+        let probe = client
+            .failed_jobs(&self.name, &(workload.topic.clone(), PartitionId::new(0)))
+            .await;
+        self.keeps_failed_jobs
+            .store(probe.is_ok(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Retries and discards the failed jobs until `stop` is true.
+    pub(crate) async fn change_failed_jobs(
+        &self,
+        client: Client,
+        workload: Workload,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        let work = async {
+            while self.keeps_failed_jobs.load(Ordering::Relaxed) {
+                sleep(RETRY_INTERVAL).await;
+                for id in workload.partitions() {
+                    // After an error, the jobs are still listed in the next round.
+                    let _ = self
+                        .change_failed_jobs_in(&client, (workload.topic.clone(), id))
+                        .await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = Box::pin(work) => {}
+        }
+    }
+
+    async fn change_failed_jobs_in(
+        &self,
+        client: &Client,
+        at: (String, PartitionId),
+    ) -> Result<(), ClientError> {
+        let jobs = client.failed_jobs(&self.name, &at).await?.into_iter();
+        let jobs = jobs.filter(|(_, failure)| !failure.is_retrying);
+        let (discarded, retried): (Vec<_>, Vec<_>) =
+            jobs.partition(|(offsets, _)| offsets.start % DISCARD_EVERY == 0);
+        self.progress.send_modify(|all| {
+            for offset in discarded.iter().flat_map(|(offsets, _)| offsets.clone()) {
+                all.entry(at.1).or_default().accept(offset);
+            }
+        });
+        client
+            .change_jobs(&self.name, &at, JobAction::Discard, &discarded)
+            .await?;
+        client
+            .change_jobs(&self.name, &at, JobAction::Retry, &retried)
+            .await
+            .map(drop)
+    }
+
+    /// Returns a rejected job that keeps the group from finishing its partition.
+    pub(crate) fn lost_job(&self) -> Option<(PartitionId, i64)> {
+        let all = self.progress.borrow();
+        let (id, progress) = all
+            .iter()
+            .find(|(_, progress)| progress.rejected.contains(&progress.start))?;
+        Some((*id, progress.start))
     }
 
     /// Removes the group's configuration, which deleting the group would leave behind.
@@ -184,20 +261,34 @@ impl ShareGroup {
             recorder.ended(process, invoked, Outcome::Ok, acquire);
         }
         let mut accepted = records;
+        let mut rejected = None;
         self.progress.send_modify(|all| {
-            if let Some((last, others)) = records.split_last()
-                && all
-                    .entry(last.partition)
-                    .or_default()
-                    .release(last.offset.get())
-            {
+            let Some((last, others)) = records.split_last() else {
+                return;
+            };
+            let (progress, offset) = (all.entry(last.partition).or_default(), last.offset.get());
+            let may_reject = self.keeps_failed_jobs.load(Ordering::Relaxed)
+                && offset % RELEASE_EVERY == REJECT_REMAINDER;
+            rejected = (may_reject && progress.rejected.insert(offset)).then_some(last);
+            if rejected.is_some() || progress.release(offset) {
                 accepted = others;
             }
         });
         member.accept(accepted.len());
+        if rejected.is_some() {
+            member.reject_rest();
+        }
         let invoked = recorder.stamp();
         let committed = member.commit().await;
         let outcome = committed.map_or(Outcome::Unknown, |()| Outcome::Ok);
+        if let Some(record) = rejected {
+            let reject = Operation::Reject {
+                group: self.name.clone(),
+                at: workload.at(record.partition),
+                offset: record.offset.get().unsigned_abs(),
+            };
+            recorder.ended(process, invoked, outcome, reject);
+        }
         for (at, offsets) in by_partition(workload, accepted) {
             let group = self.name.clone();
             let accept = Operation::Accept { group, at, offsets };

@@ -131,7 +131,7 @@ def healthy_applications(context: Context, pace: str) -> None:
 
 def stage_failing_workers(site: Site) -> None:
     site.create("jobs")
-    site.run("config set --group workers share.auto.offset.reset=earliest")
+    site.run("config set --group workers share.auto.offset.reset=earliest share.release.backoff.mode=off")
     site.send("shop", "jobs", 3)
     worker = ShareConsumer(site.config("worker-1", {"group_id": "workers", "share_acknowledgement_mode": "explicit"}))
     worker.subscribe(["jobs"])
@@ -155,11 +155,9 @@ def silent_troubles(context: Context, pace: str) -> None:
         stage_failing_workers(site)
         site.alert("topic_missing", "odrers-writer")
         site.follow(site.alert("topic_missing", "invioces"), "topic create")
-        discarded = site.alert("jobs_discarded", "workers", "3 records of jobs")
-        site.follow(discarded, "topic create")
-        site.follow(discarded, "config set")
-        site.send("shop", "jobs")
-        assert site.run("consume dlq.jobs --from-beginning --count 1 --timeout 60s").strip() == "v"
+        failed = site.alert("jobs_failed", "workers", "3 failed jobs in jobs")
+        site.follow(failed, "group jobs")
+        site.follow(failed, "group retry")
         site.alert("topic_missing", "invioces", status="resolved")
         java.program.kill()
 

@@ -51,7 +51,7 @@ def javascript(context: Context) -> Program:
 IN_JAVASCRIPT = {"programs": ["node"], "installed": MODULES, "long": True}
 # How a client starts, and the further arguments of its tests.
 CLIENTS = {
-    "confluent": (Python, {}),
+    "confluent": (Python, {"seconds_max": 180}),
     "franz": (lambda context: Program(context, [FRANZ]), {"installed": FRANZ, "long": True}),
     "confluent_js": (javascript, IN_JAVASCRIPT),
 }

@@ -188,7 +188,7 @@ def release_and_reject(context, client):
     queue = Queue(context, client, **{"share.delivery.count.limit": 3})
     queue.join()
     queue.write(4)
-    # Offset 1 is released until the limit archives it, and offset 3 only once.
+    # Offset 1 is released until it reaches the limit, and offset 3 only once.
     verdicts = {(0, 1): "accept", (2, 1): "reject", (3, 2): "accept"}
     found = queue.work(7, lambda delivery: verdicts.get(delivery, "release"))
     assert found == [(0, 1), (1, 1), (1, 2), (1, 3), (2, 1), (3, 1), (3, 2)], found
@@ -276,8 +276,8 @@ def with_java(context, scenario):
 # `registry` leaves out Kafka, which has no back-off before 4.5.
 @test("share_groups.java.outage", NEEDS, ["java", "javac"], 180, ["short", "20s"], long=["20s"], registry=True)
 def outage(context, length):
-    """The worker releases every job while a service downstream is away."""
-    queue = Queue(context, java(context), **{"share.release.backoff.mode": "exponential"})
+    """The worker releases every job while a service downstream is away. The group has the default back-off."""
+    queue = Queue(context, java(context))
     member, jobs, done = queue.join(), queue.write(40), []
     queue.acknowledge(member, ["release" for _ in queue.hold(member)])
     end = time.monotonic() + (20 if length == "20s" else 3)
@@ -402,9 +402,9 @@ def dead_letters(context, kind):
             "delivery.count": count,
             "message": reason,
         }
-        assert letter.headers() == [(f"__dlq.errors.{name}", str(value).encode()) for name, value in fields.items()], (
-            letter.headers()
-        )
+        # Chronik puts the headers of a copied record first; Kafka leaves them out.
+        expected = [(f"__dlq.errors.{name}", str(value).encode()) for name, value in fields.items()]
+        assert letter.headers()[-len(expected) :] == expected, letter.headers()
         copy = (f"key {offset}".encode(), value_at(offset).encode()) if kind == "copied" else (None, None)
         assert (letter.partition(), letter.key(), letter.value()) == (0, *copy), (
             letter.partition(),

@@ -23,8 +23,6 @@ SETTINGS = {
     "share.auto.offset.reset": "earliest",
     "share.heartbeat.interval.ms": 200,
     "share.assignment.interval.ms": 0,
-    "share.delivery.count.limit": 10,
-    "share.isolation.level": "read_committed",
 }
 
 
@@ -91,22 +89,31 @@ class Jobs:
         self.workers.append(self.join())
 
 
+def three_nodes(context, ports):
+    """Starts a cluster with the topic `jobs`."""
+    settings = {"group.share.min.heartbeat.interval.ms": 200, "offsets.topic.num.partitions": 3}
+    nodes = Nodes(context, ports, 3, settings | {"transaction.state.log.num.partitions": 3})
+    chronik(nodes.context, "cluster", "status", "--wait-healthy", "60s", "--nodes", "3")
+    chronik(nodes.context, "topic", "create", "jobs", "--replication-factor", "3")
+    return nodes
+
+
+def leader_of_jobs(nodes):
+    return json.loads(chronik(nodes.context, "topic", "describe", "jobs", "--json"))[0]["partitions"][0]["leader"]
+
+
 def keeps_the_order(context, start_worker, scenario):
     if scenario == "basics":
         Jobs(context, start_worker, confluent.create_topic(context, "ordered"), 20).work_until(1)
         return
     with ExitStack() as ports:
-        settings = {"group.share.min.heartbeat.interval.ms": 200, "offsets.topic.num.partitions": 3}
-        nodes = Nodes(context, ports, 3, settings | {"transaction.state.log.num.partitions": 3})
-        chronik(nodes.context, "cluster", "status", "--wait-healthy", "60s", "--nodes", "3")
-        chronik(nodes.context, "topic", "create", "jobs", "--replication-factor", "3")
+        nodes = three_nodes(context, ports)
         jobs = Jobs(nodes.context, start_worker, "jobs", 200)
         for round in range(3):
             jobs.work_until(0.1 + 0.3 * round)
             jobs.kill_worker()
             jobs.work_until(0.2 + 0.3 * round)
-            described = json.loads(chronik(nodes.context, "topic", "describe", "jobs", "--json"))
-            nodes.kill(leader := described[0]["partitions"][0]["leader"])
+            nodes.kill(leader := leader_of_jobs(nodes))
             jobs.work_until(0.3 + 0.3 * round)
             nodes.start(leader)
             chronik(nodes.context, "cluster", "status", "--wait-healthy", "60s")

@@ -38,7 +38,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Group settings with short intervals and timeouts. With these settings, members learn of their assignments promptly.
 /// Also, if a fault prevents a share consumer from closing cleanly, its partitions and records are released soon.
-const GROUP_SETTINGS: [(&str, &str); 9] = [
+const GROUP_SETTINGS: [(&str, &str); 8] = [
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.heartbeat.interval.ms", "500"),
     ("group.share.min.heartbeat.interval.ms", "500"),
@@ -47,9 +47,6 @@ const GROUP_SETTINGS: [(&str, &str); 9] = [
     ("group.share.session.timeout.ms", "10000"),
     ("group.share.min.record.lock.duration.ms", "10000"),
     ("group.share.record.lock.duration.ms", "10000"),
-    // The delivery limit is high, because faults can make every delivery attempt of a record fail. A record that
-    // reached the limit would be archived without being read.
-    ("group.share.delivery.count.limit", "10"),
 ];
 
 /// The running processes.

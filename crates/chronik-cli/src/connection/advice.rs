@@ -143,6 +143,8 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
         | ApiKey::ShareAcknowledge
         | ApiKey::AlterShareGroupOffsets
         | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::DescribeShareJobs
+        | ApiKey::AlterShareJobs
             if kind == "topic" =>
         {
             topic
@@ -215,6 +217,7 @@ fn topic_operation(api: ApiKey) -> &'static str {
         | ApiKey::ShareFetch
         | ApiKey::ShareAcknowledge
         | ApiKey::AlterShareGroupOffsets
+        | ApiKey::AlterShareJobs
         | ApiKey::DeleteShareGroupOffsets => "read",
         ApiKey::CreateTopics => "create",
         ApiKey::DeleteTopics | ApiKey::EraseTableRows | ApiKey::DeleteRecords => "delete",
@@ -238,6 +241,7 @@ fn group_operation(api: ApiKey) -> &'static str {
         | ApiKey::ShareGroupHeartbeat
         | ApiKey::ShareFetch
         | ApiKey::ShareAcknowledge
+        | ApiKey::AlterShareJobs
         | ApiKey::AlterShareGroupOffsets => "read",
         ApiKey::DeleteGroups | ApiKey::OffsetDelete | ApiKey::DeleteShareGroupOffsets => "delete",
         ApiKey::DescribeConfigs => "describe-configs",

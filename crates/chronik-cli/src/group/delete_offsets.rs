@@ -3,6 +3,7 @@
 //!
 //! The command prints the deleted offsets, so that `reset-offsets` can restore them.
 
+use chronik_client::lag::Positions;
 use chronik_types::ErrorCode;
 use chronik_types::words::shell_word;
 use clap::{Arg, ArgMatches, Command};
@@ -52,7 +53,11 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         )));
     }
     let positions = client.group_positions(&described).await;
-    let mut offsets = positions.map_err(cluster::explain)?.offsets;
+    let Positions {
+        mut offsets,
+        failed_jobs,
+        ..
+    } = positions.map_err(cluster::explain)?;
     offsets
         .retain(|(of, id), _| *of == topic && chosen.as_ref().is_none_or(|ids| ids.contains(id)));
     if offsets.is_empty() {
@@ -63,14 +68,19 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     }
     let is_dry_run = args.get_flag("dry-run");
     if !is_dry_run {
-        let effect = format!("this deletes the offsets of group {group} for {scope}");
-        let undo = chronik_deletions::Undo::of_offsets(&client).await;
-        guard::before_loss(
-            args,
-            &[effect],
-            (Loss::Intended, Some(&undo)),
-            "delete them",
-        )?;
+        let mut effects = vec![format!(
+            "this deletes the offsets of group {group} for {scope}"
+        )];
+        let mut undo = chronik_deletions::Undo::of_offsets(&client).await;
+        undo.add_failed_jobs(
+            &mut effects,
+            &group,
+            offsets
+                .keys()
+                .filter_map(|partition| failed_jobs.get(partition))
+                .sum(),
+        );
+        guard::before_loss(args, &effects, (Loss::Intended, Some(&undo)), "delete them")?;
         let ids: Vec<_> = offsets.keys().map(|(_, id)| *id).collect();
         let deleted = if is_shared {
             client.delete_share_group_offsets(&group, &topic).await

@@ -29,7 +29,7 @@ pub struct ShareDelivery {
     pub redelivered: i64,
     /// The number of records that were written to the dead-letter topic.
     pub letters_written: i64,
-    /// The number of records that were archived without being written to the dead-letter topic.
+    /// The number of records whose letters the dead-letter topic has refused.
     pub letters_dropped: i64,
     /// The reason why dead letters cannot be written to the dead-letter topic.
     pub fault: Option<String>,
@@ -61,7 +61,7 @@ impl ShareDelivery {
         let (code, verb) = if self.is_dropping {
             (code::DEAD_LETTERS_DROPPED, "drops")
         } else {
-            (code::DEAD_LETTERS_AT_RISK, "will drop")
+            (code::DEAD_LETTERS_AT_RISK, "cannot write")
         };
         Some(Finding::new(
             code,

@@ -165,6 +165,7 @@ pub(super) fn offsets_request(groups: &[Str]) -> m::DescribeShareGroupOffsetsReq
     });
     m::DescribeShareGroupOffsetsRequest {
         groups: groups.collect(),
+        include_failed_jobs: true,
     }
 }
 
@@ -177,6 +178,7 @@ pub(super) fn positions(
     ClientError::check(api, &group.group_id, group.error_code, message)?;
     let mut offsets = GroupOffsets::new();
     let mut lags = BTreeMap::new();
+    let mut failed_jobs = BTreeMap::new();
     for topic in &group.topics {
         for part in &topic.partitions {
             let id = PartitionId::new(part.partition_index);
@@ -187,6 +189,9 @@ pub(super) fn positions(
             if part.lag >= 0 {
                 lags.insert(partition_key.clone(), part.lag);
             }
+            if part.failed_jobs > 0 {
+                failed_jobs.insert(partition_key.clone(), part.failed_jobs);
+            }
             if part.start_offset >= 0 {
                 offsets.insert(partition_key, Offset::new(part.start_offset));
             }
@@ -195,5 +200,6 @@ pub(super) fn positions(
     Ok(Positions {
         offsets,
         share_lags: Some(lags),
+        failed_jobs,
     })
 }

@@ -35,6 +35,8 @@ impl Ranges {
                 ApiKey::DescribeDiagnostics | ApiKey::AlterAlerts => ChronikVersion::Findings,
                 ApiKey::AlterSecurity
                 | ApiKey::RecordCopiedAcls
+                | ApiKey::DescribeShareJobs
+                | ApiKey::AlterShareJobs
                 | ApiKey::DescribeTrash
                 | ApiKey::AlterTrash => ChronikVersion::SafeDefaults,
                 ApiKey::RecordAppliedFiles => ChronikVersion::AppliedFiles,

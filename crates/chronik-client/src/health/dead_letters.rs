@@ -1,5 +1,5 @@
 //! Reports the share groups that cannot write to their dead-letter topic. The finding starts as a warning, and becomes
-//! a problem once a record meant for that topic is lost.
+//! a problem once that topic has refused a letter.
 
 use std::collections::BTreeMap;
 

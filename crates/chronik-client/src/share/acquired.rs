@@ -20,6 +20,7 @@ use crate::{ClientError, FetchedRecord};
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
@@ -29,6 +30,8 @@ pub(super) struct Acquired {
     runs: Vec<Run>,
     /// The number of records that the caller has accepted, counted from the first returned record.
     pub(super) accepted: usize,
+    /// Whether the other records are rejected instead of released.
+    pub(super) rejects_rest: bool,
 }
 
 /// A range of consecutive offsets. Either every offset in the range has a record, or the whole range is a gap.
@@ -116,7 +119,10 @@ impl Acquired {
             let (split, rest) = if run.is_gap {
                 (start, GAP)
             } else {
-                (start + accepted.min(end - start), RELEASE)
+                (
+                    start + accepted.min(end - start),
+                    if self.rejects_rest { REJECT } else { RELEASE },
+                )
             };
             accepted -= split - start;
             for (offsets, kind) in [(start..split, ACCEPT), (split..end, rest)] {

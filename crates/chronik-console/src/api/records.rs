@@ -1,9 +1,10 @@
-//! Records: scanning a topic, exporting and copying the matches, and producing one record.
+//! Records: scanning a topic, exporting and copying the matches, producing one record, and the jobs of share groups.
 
 mod content;
 mod copy;
 mod decoding;
 mod export;
+mod jobs;
 mod lane;
 mod part;
 mod scanner;
@@ -24,6 +25,7 @@ use serde_json::json;
 use self::content::Payload;
 pub(super) use self::copy::copy;
 pub(super) use self::export::export;
+pub(super) use self::jobs::{discard_jobs, list_jobs, retry_jobs};
 use self::lane::{Direction, Found, Lane};
 use self::part::Part;
 use self::scanner::Scanner;

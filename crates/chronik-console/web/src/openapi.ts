@@ -463,6 +463,26 @@ const listedGroup = object({
   last_rebalance: nullable(object({ at_ms: integer, what: string })),
 });
 
+const position = { topic: string, partition: integer, offset: integer };
+
+const job = object({
+  ...position,
+  key: maybeString,
+  state: choice("waiting", "running", "failed", "done"),
+  attempts: maybeInteger,
+  failed_at_ms: maybeInteger,
+  reason: string,
+});
+
+const jobSelection = { key: string, filter: about("As in a scan of records.", string) };
+
+const jobChange = {
+  query: "name",
+  change: true,
+  body: object({}, { ...jobSelection, dry_run: about("Only counts the jobs.", boolean) }),
+  response: object({ jobs: integer }),
+} as const;
+
 const group = object({
   name: string,
   state: string,
@@ -480,6 +500,7 @@ const group = object({
       high_watermark: maybeInteger,
       lag: maybeInteger,
       lost: about("The most records that were deleted before the group had read them.", integer),
+      failed_jobs: about("The failed jobs of a share group.", integer),
       lag_ms: about(
         "The age of the first unread record, for the 64 partitions with the most lag. Needs Read.",
         maybeInteger,
@@ -510,7 +531,6 @@ const groupSample = about(
   object({ age_ms: integer, partitions: integer, lag: integer, high_watermarks: integer, committed_offsets: integer }),
 );
 
-const position = { topic: string, partition: integer, offset: integer };
 const plannedOffset = object({ ...position, committed_offset: maybeInteger, lag: integer, clamped: boolean });
 
 const follower = object(
@@ -843,6 +863,14 @@ export const routes = {
     body: items(object(position)),
     response: nothing,
   },
+  "POST /group/jobs": {
+    summary: "A share group's unfinished and failed jobs; with a key or a filter, also the done ones",
+    query: "name",
+    body: object({}, { ...jobSelection, failed: about("Lists only the failed jobs.", boolean) }),
+    response: object({ items: array(job), complete: about("False if the list or the search was cut short.", boolean) }),
+  },
+  "POST /group/jobs/retry": { summary: "Deliver failed jobs again, to their group alone", ...jobChange },
+  "POST /group/jobs/discard": { summary: "Give up failed jobs", ...jobChange },
   "GET /replicas": { summary: "Followers that are out of sync, as their leaders see them", response: report(follower) },
   "GET /transactions": {
     summary: "Open transactions by partition",

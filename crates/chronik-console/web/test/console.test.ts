@@ -190,10 +190,15 @@ test("a share group's page shows its dead-letter topic, its redeliveries and its
   await cluster.command("config", "set", "--group", "packers", ...settings);
   await cluster.command("consume", "orders", "--share-group", "packers", "--count", "3");
   await tab.go("groups/packers");
-  await tab.sees(/will drop its dead letters: the topic orders.dead-letter does not begin with dlq/);
+  await tab.sees(/cannot write its dead letters: the topic orders.dead-letter does not begin with dlq/);
   await tab.sees("of 3 deliveries");
   await page.getByRole("link", { name: "in orders.dead-letter" }).waitFor();
   await tab.sees("share.delivery.count.limit");
+  await tab.sees("No such jobs");
+  await page.getByLabel("State").selectOption("any");
+  await page.getByLabel("Filter").fill("$offset = 0");
+  await page.getByRole("button", { name: "Search" }).click();
+  await tab.sees("accepted, discarded, or before the group's start");
   await tab.shoot("group-share");
   await cluster.command("config", "unset", "--group", "packers", "errors.deadletterqueue.topic.name");
   await cluster.command("group", "delete", "packers");

@@ -63,6 +63,7 @@ impl ClassicGroup {
             members: members.collect(),
             pending_members: self.pending.len(),
             offsets: Vec::new(),
+            share_offsets: Vec::new(),
             offsets_left_out: 0,
             events: Vec::new(),
         }

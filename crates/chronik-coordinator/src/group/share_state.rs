@@ -1,6 +1,12 @@
 //! The delivery state of one partition for one share group, as it is stored.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_protocol::{FailedPage, pack_varints, unpack_varints};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+
+use super::failed_jobs::FailedJobs;
 
 /// Identifies one load of a delivery state by a partition leader. Only the current owner may write the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +48,8 @@ pub struct ShareSnapshot {
     pub start: Offset,
     /// The ranges in ascending order. A record that is in no range has not been delivered.
     pub ranges: Vec<StoredRange>,
+    /// Pages of failed jobs. A load returns all, and a write has those that changed since the last confirmed write.
+    pub failed: Vec<FailedPage>,
 }
 
 impl ShareSnapshot {
@@ -51,6 +59,7 @@ impl ShareSnapshot {
             sequence: 0,
             start,
             ranges: Vec::new(),
+            failed: Vec::new(),
         }
     }
 
@@ -81,17 +90,55 @@ pub struct StoredRange {
     pub count: i16,
 }
 
+impl StoredRange {
+    /// Encodes each range as three zigzag varints: the distance from the previous range's last offset or from 0, the
+    /// distance to its own last offset, and 8 * delivery count + state.
+    pub fn pack(ranges: &[Self]) -> Bytes {
+        let mut last = 0_i64;
+        pack_varints(ranges.iter().flat_map(|range| {
+            let distance = range
+                .first
+                .wrapping_sub(std::mem::replace(&mut last, range.last));
+            [
+                distance,
+                range.last.wrapping_sub(range.first),
+                8 * i64::from(range.count) + range.state as i64,
+            ]
+        }))
+    }
+
+    /// Decodes the result of [`Self::pack`]. Returns `None` if the input is malformed.
+    pub fn unpack(bytes: &[u8]) -> Option<Vec<Self>> {
+        let numbers = unpack_varints(bytes)?;
+        let (ranges, []) = numbers.as_chunks() else {
+            return None;
+        };
+        let mut last = 0_i64;
+        let ranges = ranges.iter().map(|&[distance, length, state]| {
+            let first = last.wrapping_add(distance);
+            last = first.wrapping_add(length);
+            Some(Self {
+                first,
+                last,
+                state: StoredState::from_code(i8::try_from(state & 7).ok()?),
+                count: i16::try_from(state >> 3).ok()?,
+            })
+        });
+        ranges.collect()
+    }
+}
+
 /// Kafka's delivery states. An acquired record is stored as available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
 pub enum StoredState {
     /// To be delivered.
     Available = 0,
-    /// Accepted by a member.
+    /// Accepted by a member. Only read: a leader stores every finished record as archived.
     Acknowledged = 2,
-    /// To be written to the dead-letter topic.
+    /// Rejected or out of attempts, and not yet among the failed jobs.
     Archiving = 3,
-    /// Never delivered again: it was rejected or delivered too often, or the offset holds no record to deliver.
+    /// Finished: accepted, among the failed jobs, or an offset without a record to deliver.
     Archived = 4,
 }
 
@@ -125,7 +172,7 @@ pub enum ShareOperation {
 pub type ShareResult = Result<Option<ShareSnapshot>, ErrorCode>;
 
 /// The progress of a share group in one partition.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareOffset {
     /// The topic.
     pub topic: TopicId,
@@ -137,4 +184,6 @@ pub struct ShareOffset {
     pub finished: i64,
     /// The leader epoch of the last owner; 0 after a reset.
     pub leader_epoch: i32,
+    /// The failed jobs.
+    pub failed: Arc<FailedJobs>,
 }

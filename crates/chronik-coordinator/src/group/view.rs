@@ -11,6 +11,7 @@ use chronik_types::{Offset, TopicId};
 use crate::group::events::GroupEvent;
 use crate::group::offsets::Committed;
 use crate::group::request::Client;
+use crate::group::share_state::ShareOffset;
 
 /// The state of a group of any kind.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -79,6 +80,8 @@ pub struct GroupView {
     pub pending_members: usize,
     /// Committed offsets, by topic and partition.
     pub offsets: Vec<(String, PartitionId, Committed)>,
+    /// The state of a share group in the partitions of `offsets`. Empty for other groups.
+    pub share_offsets: Vec<ShareOffset>,
     /// The number of committed offsets that are omitted from `offsets`.
     pub offsets_left_out: usize,
     /// The last events, the oldest first.

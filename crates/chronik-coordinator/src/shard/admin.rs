@@ -182,6 +182,11 @@ impl GroupShard {
         if group.state() != GroupState::Empty {
             return ErrorCode::NonEmptyGroup;
         }
+        if let GroupKind::Share(group) = &group.kind
+            && !group.delete_parts(&mut self.shared, |_| true)
+        {
+            return ErrorCode::CoordinatorLoadInProgress;
+        }
         let pending = self.shared.pending_offsets.keys_of(id);
         let pending = pending.filter(|key| !group.offsets.has(&key.topic, key.partition));
         let pending: Vec<_> = pending.cloned().collect();

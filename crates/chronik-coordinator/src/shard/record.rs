@@ -1,7 +1,7 @@
 //! Reads a record of `__consumer_offsets`, in every version that Kafka 4.4 reads.
 //!
 //! Types 0 and 1 are offsets, and type 2 is a classic group. Types 3, 5 to 8 and 16 belong to a consumer group, 10 to
-//! 14 and 10000 to a share group, and 17 and 19 to 23 to a Streams group.
+//! 14 and 10000 to 10002 to a share group, and 17 and 19 to 23 to a Streams group.
 
 use bytes::Bytes;
 use chronik_protocol::generated::{
@@ -11,7 +11,9 @@ use chronik_protocol::{Decoder, Limits, Message, Str};
 
 use crate::assignor::Partition;
 use crate::consumer::{self, Change};
-use crate::encoding::{ReplayError, SHARE_STATE_TYPE, read_value};
+use crate::encoding::{
+    ReplayError, SHARE_CHANGES_TYPE, SHARE_FAILED_JOBS_TYPE, SHARE_STATE_TYPE, read_value,
+};
 use crate::{share, streams};
 
 /// The highest record type that Kafka defines for any kind of group.
@@ -27,6 +29,7 @@ pub(crate) enum GroupRecord {
     /// The id of a share group, and the new value of one of its membership keys.
     ShareMembers(Str, Change),
     ShareState(Str, Partition, Option<share::Stored>),
+    SharePart(Str, Partition, share::Part),
     Streams(Str, streams::Change),
     /// A record of a type that only Kafka uses.
     Other,
@@ -56,6 +59,10 @@ pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRe
         SHARE_STATE_TYPE => {
             let (group, partition, value) = share::read_record(&mut d, value)?;
             Ok(GroupRecord::ShareState(group, partition, value))
+        }
+        SHARE_CHANGES_TYPE | SHARE_FAILED_JOBS_TYPE => {
+            let (group, partition, part) = share::Part::read(record_type, &mut d, value)?;
+            Ok(GroupRecord::SharePart(group, partition, part))
         }
         3..=NEWEST_TYPE => Ok(
             if let Some((group, change)) = consumer::read_record(record_type, &mut d, value)? {

@@ -71,7 +71,10 @@ impl GroupShard {
             ShareRequest::Delete(mut topics) => {
                 topics.sort_unstable();
                 let group = group.and_then(existing).and_then(empty);
-                Reply::ShareOffsets(group.map(|group| group.delete(shared, &topics)))
+                let unfinished = || ErrorCode::CoordinatorLoadInProgress.into();
+                Reply::ShareOffsets(
+                    group.and_then(|group| group.delete(shared, &topics).ok_or_else(unfinished)),
+                )
             }
         };
         Step::Share(id, ticket, Box::new(reply))

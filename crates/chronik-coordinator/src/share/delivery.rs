@@ -1,24 +1,25 @@
 //! Tracks which records of a partition are available to a share group, acquired by a member, or finished.
 //!
 //! ```text
-//!              acquire                 accept
-//! Available ────────────► Acquired ───────────► Acknowledged
-//!     ▲                     │  │
-//!     └─────────────────────┘  └──► Archiving ─────────────────────────────► Archived
-//!     release, lock timeout,    reject, or the last attempt      the dead letter is written,
-//!     end of the session        has failed                       or the group has no such topic
+//!              acquire               accept
+//! Available ────────────► Acquired ──────────► Finished
+//!     ▲                     │  │                  ▲
+//!     └───── Waiting ◄──────┘  └──► Failed ───────┘
+//!     release, lock timeout,    reject, or the last attempt has failed;
+//!     end of the session        the record joins the failed jobs (see `failures`)
 //! ```
 //!
-//! If a back-off is configured, a released record is Waiting before it becomes Available. The Waiting state is not
-//! stored, so a new leader delivers the record at once.
+//! A released record is Waiting during its back-off. That state is not stored, so a new leader delivers the record at
+//! once.
 //!
-//! The window is the range from the first unfinished offset to the last offset that was read. It is divided into runs:
-//! consecutive offsets with the same state. The window grows only while it is shorter than
-//! `share.partition.max.record.locks`. With key order, only its unfinished records count; see `key_order`.
+//! The window holds the unfinished records that were read, as runs: consecutive offsets with the same state. It grows
+//! only while it has fewer than `share.partition.max.record.locks` records. Failed jobs that are retried return to it,
+//! also from below the start offset.
 
 mod acknowledge;
 mod acquire;
 mod backoff;
+mod failures;
 mod key_index;
 mod key_order;
 
@@ -31,10 +32,14 @@ use chronik_types::{Instant, Offset};
 use chronik_variants::BrokenVariant;
 
 pub use self::acknowledge::Acknowledgement;
-pub use self::acquire::{AcquireLimit, Acquired, BatchSpan, Demand, KeyReads, PlannedRead};
+pub use self::acquire::{
+    AcquireLimit, Acquired, BatchSpan, Demand, KeyReads, PlannedRead, SpanContent,
+};
 pub use self::backoff::ReleaseBackoff;
+pub use self::failures::{DeadLetter, JobChange};
 use self::key_index::KeyIndex;
 pub use self::key_index::{BlockingKey, RecordKey};
+use crate::group::failed_jobs::FailedJobs;
 use crate::group::share_state::{ShareSnapshot, StoredRange, StoredState};
 
 /// The group's configuration that delivery depends on.
@@ -50,30 +55,25 @@ pub struct DeliverySettings {
     pub may_renew: bool,
     /// Whether the group has a dead-letter topic.
     pub has_dead_letters: bool,
+    /// Whether the cluster's feature level can store failed jobs.
+    pub keeps_failed_jobs: bool,
     /// The back-off after a release, or `None` if a released record is available at once.
     pub backoff: Option<ReleaseBackoff>,
     /// Whether `chronik.share.order` is `key`.
     pub has_key_order: bool,
 }
 
-/// Why a record goes to the dead-letter topic.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DeadLetterCause {
-    /// A member rejected the record.
-    Rejected,
-    /// The record's last delivery attempt failed.
-    Exhausted,
-}
-
-/// A record that waits to be written to the dead-letter topic.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct DeadLetter {
-    /// The record's offset.
-    pub offset: i64,
-    /// The record's delivery count.
+/// Consecutive unfinished records with the same state.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UnfinishedRange {
+    /// The offsets.
+    pub offsets: Range<i64>,
+    /// The delivery count, including a delivery in progress.
     pub count: i16,
-    /// Why the record is not delivered again.
-    pub cause: DeadLetterCause,
+    /// The member that holds the records.
+    pub member: Option<Str>,
+    /// The end of the records' back-off.
+    pub waits_until: Option<Instant>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,10 +86,10 @@ enum State {
         member: Str,
         until: Instant,
     },
-    Acknowledged,
-    Archiving(DeadLetterCause),
-    Archived,
-    /// With key order: acknowledged or archived, and removed from the key index.
+    Failed {
+        is_rejected: bool,
+    },
+    /// The next [`Delivery::normalize`] removes the run.
     Finished,
 }
 
@@ -100,65 +100,55 @@ struct Run {
     /// The delivery count, including a delivery in progress.
     count: i16,
     state: State,
+    /// Whether these are failed jobs that are retried. A snapshot has them as finished, so they never move the start
+    /// offset back.
+    is_retry: bool,
 }
 
 impl Run {
-    const fn is_finished(&self) -> bool {
-        matches!(
-            self.state,
-            State::Acknowledged | State::Archived | State::Finished
-        )
-    }
-
     fn is_acquired_by(&self, id: &Str) -> bool {
         matches!(&self.state, State::Acquired { member, .. } if member == id)
     }
 
+    /// Whether `next`, which begins at `first`, can be merged into this run.
+    fn is_continued_by(&self, first: i64, next: &Self) -> bool {
+        (self.end, self.count, &self.state, self.is_retry)
+            == (first, next.count, &next.state, next.is_retry)
+    }
+
     /// Ends a delivery that has failed.
     fn release(&mut self, now: Instant, settings: &DeliverySettings) {
-        match settings.backoff {
-            _ if self.count >= settings.count_limit => {
-                self.give_up(DeadLetterCause::Exhausted, settings)
-            }
-            Some(backoff) => {
-                self.state = State::Waiting {
-                    until: now + backoff.wait(self.count, now),
-                }
-            }
-            None => self.state = State::Available,
-        }
-    }
-
-    fn give_up(&mut self, cause: DeadLetterCause, settings: &DeliverySettings) {
-        self.state = if settings.has_dead_letters {
-            State::Archiving(cause)
-        } else {
-            State::Archived
+        self.state = match settings
+            .backoff
+            .and_then(|backoff| backoff.wait(self.count, now))
+        {
+            _ if self.count >= settings.count_limit => State::Failed { is_rejected: false },
+            Some(wait) => State::Waiting { until: now + wait },
+            None => State::Available,
         };
     }
-}
-
-/// The numbers of records whose last delivery has ended. Records that become dead letters are not counted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Finished {
-    /// The records that a member has accepted.
-    pub accepted: i64,
-    /// The records that were archived because their last delivery failed.
-    pub exhausted: i64,
-    /// The records that were archived because a member rejected them.
-    pub rejected: i64,
 }
 
 /// The delivery state of one partition for one share group, on the partition's leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
     start: i64,
-    /// The runs of the window by first offset. They are contiguous from `start`, and the first run is not finished.
+    /// The offset after the window. Every earlier offset that is in no run is finished.
+    end: i64,
+    /// The runs by first offset.
     runs: BTreeMap<i64, Run>,
+    /// The number of records in the runs that are not retries, as of the last [`Self::normalize`].
+    unfinished: i64,
+    /// The number of records in the other runs.
+    retries: i64,
     /// `Some` while the group has key order.
     keys: Option<KeyIndex>,
+    failed: FailedJobs,
+    /// The pages of `failed` that are not known to be stored, each with the value of `changes` after its last change.
+    unsaved_pages: BTreeMap<i64, u64>,
+    /// False if every job that is to be retried is in the window.
+    may_have_retries: bool,
     changes: u64,
-    finished: Finished,
 }
 
 impl Delivery {
@@ -166,21 +156,27 @@ impl Delivery {
     pub fn restore(snapshot: &ShareSnapshot, settings: &DeliverySettings) -> Self {
         let mut delivery = Self {
             start: snapshot.start.get(),
+            end: snapshot.start.get(),
             runs: BTreeMap::new(),
+            unfinished: 0,
+            retries: 0,
             keys: None,
+            failed: FailedJobs::default(),
+            unsaved_pages: BTreeMap::new(),
+            may_have_retries: true,
             changes: 0,
-            finished: Finished::default(),
         };
+        for page in &snapshot.failed {
+            delivery.failed.put(page.clone());
+        }
         for range in &snapshot.ranges {
             let state = match range.state {
                 StoredState::Available => State::Available,
-                StoredState::Acknowledged => State::Acknowledged,
-                StoredState::Archived => State::Archived,
+                StoredState::Acknowledged | StoredState::Archived => State::Finished,
                 // The cause is not stored, so it is inferred from the delivery count.
-                StoredState::Archiving if range.count >= settings.count_limit => {
-                    State::Archiving(DeadLetterCause::Exhausted)
-                }
-                StoredState::Archiving => State::Archiving(DeadLetterCause::Rejected),
+                StoredState::Archiving => State::Failed {
+                    is_rejected: range.count < settings.count_limit,
+                },
             };
             delivery.extend(range.first, 0, State::Available);
             delivery.extend(range.last.saturating_add(1), range.count, state);
@@ -190,41 +186,78 @@ impl Delivery {
         delivery
     }
 
-    /// The first offset that is not finished.
+    /// The first offset that is not finished, apart from retries.
     pub const fn start(&self) -> Offset {
         Offset::new(self.start)
+    }
+
+    /// The offset after the window.
+    pub const fn end(&self) -> Offset {
+        Offset::new(self.end)
     }
 
     /// Returns the ranges to store in a snapshot. A delivery in progress is not counted, so that a leader change does
     /// not use up delivery attempts.
     pub fn ranges(&self) -> Vec<StoredRange> {
         let mut ranges: Vec<StoredRange> = Vec::new();
-        for (&first, run) in &self.runs {
+        let mut push = |Range { start: first, end }: Range<i64>, state, count| match ranges
+            .last_mut()
+        {
+            _ if first >= end || (state, count) == (StoredState::Available, 0) => {}
+            Some(range) if (range.last + 1, range.state, range.count) == (first, state, count) => {
+                range.last = end - 1
+            }
+            _ => ranges.push(StoredRange {
+                first,
+                last: end - 1,
+                state,
+                count,
+            }),
+        };
+        let mut at = self.start;
+        for (&first, run) in self.runs.iter().filter(|(_, run)| !run.is_retry) {
             let (state, count) = match run.state {
                 State::Available | State::Waiting { .. } => (StoredState::Available, run.count),
                 State::Acquired { .. } if BrokenVariant::AcquiredStoredAsAccepted.is_active() => {
-                    (StoredState::Acknowledged, run.count)
+                    (StoredState::Archived, 0)
                 }
                 State::Acquired { .. } => (StoredState::Available, run.count - 1),
-                State::Acknowledged => (StoredState::Acknowledged, run.count),
-                State::Archiving(_) => (StoredState::Archiving, run.count),
-                State::Archived | State::Finished => (StoredState::Archived, run.count),
+                State::Failed { .. } => (StoredState::Archiving, run.count),
+                State::Finished => (StoredState::Archived, 0),
             };
-            let last = run.end - 1;
-            match ranges.last_mut() {
-                _ if (state, count) == (StoredState::Available, 0) => {}
-                Some(it) if (it.last + 1, it.state, it.count) == (first, state, count) => {
-                    it.last = last;
-                }
-                _ => ranges.push(StoredRange {
-                    first,
-                    last,
-                    state,
-                    count,
-                }),
-            }
+            push(at..first, StoredState::Archived, 0);
+            push(first..run.end, state, count);
+            at = run.end;
         }
+        push(at..self.end, StoredState::Archived, 0);
         ranges
+    }
+
+    /// The records of the window, in ascending order.
+    pub fn unfinished_ranges(&self) -> impl Iterator<Item = UnfinishedRange> {
+        self.runs.iter().map(|(&first, run)| {
+            let (member, waits_until) = match &run.state {
+                State::Acquired { member, .. } => (Some(member.clone()), None),
+                State::Waiting { until } => (None, Some(*until)),
+                _ => (None, None),
+            };
+            UnfinishedRange {
+                offsets: first..run.end,
+                count: run.count,
+                member,
+                waits_until,
+            }
+        })
+    }
+
+    /// Whether any of these offsets is unfinished, or beyond the window.
+    pub fn may_deliver(&self, offsets: Range<i64>) -> bool {
+        offsets.end > self.end || self.unfinished(offsets).next().is_some()
+    }
+
+    /// Whether the window has no room for further records.
+    pub const fn is_full(&self, settings: &DeliverySettings) -> bool {
+        self.unfinished >= settings.locks_max
     }
 
     /// A counter that increases whenever the next snapshot may differ from the previous one.
@@ -232,14 +265,11 @@ impl Delivery {
         self.changes
     }
 
-    /// Returns the numbers of records that were finished since the last call.
-    pub fn take_finished(&mut self) -> Finished {
-        std::mem::take(&mut self.finished)
-    }
-
-    /// An estimate of the memory that the window uses, in bytes.
+    /// An estimate of the memory that the window and the failed jobs use, in bytes.
     pub fn weight(&self) -> usize {
-        self.runs.len() * 2 * size_of::<(i64, Run)>() + self.indexed_records() * RecordKey::BYTES
+        self.runs.len() * 2 * size_of::<(i64, Run)>()
+            + self.indexed_records() * RecordKey::BYTES
+            + self.failed.weight()
     }
 
     /// The number of records that members have currently acquired.
@@ -303,9 +333,6 @@ impl Delivery {
         for (first, run) in self.runs.iter_mut().filter(|(_, run)| is_due(run)) {
             run.release(now, settings);
             released += run.end - first;
-            if run.state == State::Archived {
-                self.finished.exhausted += run.end - first;
-            }
         }
         if released > 0 {
             self.changes += 1;
@@ -314,98 +341,110 @@ impl Delivery {
         released
     }
 
-    /// Archives the available offsets below the log's start.
+    /// Finishes the available offsets below the log's start.
     pub fn skip_to(&mut self, log_start: Offset) {
-        if log_start.get() > self.start {
-            self.skip_missing(self.start..log_start.get());
+        let first = self
+            .runs
+            .first_key_value()
+            .map_or(self.end, |(first, _)| *first);
+        if log_start.get() > first {
+            self.skip_missing(first..log_start.get());
             self.normalize();
         }
     }
 
-    /// The records that wait for the dead-letter topic, in ascending order.
-    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
-        let runs = self.runs.iter().filter_map(|(first, run)| match run.state {
-            State::Archiving(cause) => Some((*first..run.end, run.count, cause)),
-            _ => None,
-        });
-        runs.flat_map(|(offsets, count, cause)| {
-            offsets.map(move |offset| DeadLetter {
-                offset,
-                count,
-                cause,
-            })
-        })
-    }
-
-    /// Archives records that have been written to the dead-letter topic, or that cannot be written to it.
-    pub fn archive(&mut self, letters: &[DeadLetter]) {
-        for letter in letters {
-            for run in self.runs_in(letter.offset..letter.offset + 1) {
-                if matches!(run.state, State::Archiving(_)) {
-                    run.state = State::Archived;
-                }
-            }
-        }
-        self.changes += 1;
-        self.normalize();
-    }
-
-    /// Panics unless the runs are contiguous and normalized, and every acquired run has a delivery count.
+    /// Panics unless the runs are ordered and normalized, and every acquired run has a delivery count.
     pub fn check_invariants(&self) {
-        let mut end = self.start;
         let mut previous = None::<&Run>;
         for (&first, run) in &self.runs {
+            let begins_after = previous.is_none_or(|before| before.end <= first);
             assert!(
-                first == end && run.end > first,
-                "the window has a hole at {end}"
+                begins_after && first < run.end && run.end <= self.end,
+                "the run at {first} is out of place"
             );
             let is_acquired = matches!(run.state, State::Acquired { .. });
             assert!(
                 !is_acquired || run.count > 0,
                 "the delivery of {first} is not counted"
             );
-            let is_joinable = previous
-                .is_some_and(|before| before.count == run.count && before.state == run.state);
+            let is_joinable = previous.is_some_and(|before| before.is_continued_by(first, run));
             assert!(!is_joinable, "the run at {first} continues the one before");
             assert!(
-                previous.is_some() || !run.is_finished(),
-                "the start has not advanced past {first}"
+                run.state != State::Finished,
+                "the finished run at {first} was kept"
             );
-            end = run.end;
+            assert!(
+                run.is_retry || first >= self.start,
+                "the start has advanced past {first}"
+            );
             previous = Some(run);
         }
         self.check_key_index();
     }
 
-    /// The offset after the window.
-    fn end(&self) -> i64 {
-        self.runs
-            .last_key_value()
-            .map_or(self.start, |(_, run)| run.end)
-    }
-
     /// Lengthens the window to `end`, if it is shorter.
     fn extend(&mut self, end: i64, count: i16, state: State) {
-        let first = self.end();
-        if end > first {
-            self.runs.insert(first, Run { end, count, state });
+        if end > self.end {
+            self.runs.insert(
+                self.end,
+                Run {
+                    end,
+                    count,
+                    state,
+                    is_retry: false,
+                },
+            );
+            self.end = end;
         }
     }
 
-    /// Archives available offsets that have no record to deliver. The range must begin inside the window or at its end.
+    /// Finishes available offsets that have no record to deliver. The range must begin inside the window or at its end.
     fn skip(&mut self, offsets: Range<i64>) {
         if offsets.is_empty() {
             return;
         }
         self.extend(offsets.end, 0, State::Available);
-        let mut has_changed = false;
-        for run in self.runs_in(offsets) {
-            if run.state == State::Available {
-                run.state = State::Archived;
-                has_changed = true;
-            }
+        self.split(offsets.start);
+        self.split(offsets.end);
+        let mut retries = Vec::new();
+        for (&first, run) in self
+            .runs
+            .range_mut(offsets)
+            .filter(|(_, run)| run.state == State::Available)
+        {
+            run.state = State::Finished;
+            retries.extend(run.is_retry.then_some(first..run.end));
+            self.changes += 1;
         }
-        self.changes += u64::from(has_changed);
+        for offsets in retries {
+            self.forget_failures(offsets);
+        }
+    }
+
+    /// The runs that have any of these offsets.
+    fn overlapping(
+        &self,
+        Range { start, end }: Range<i64>,
+    ) -> impl Iterator<Item = (Range<i64>, &Run)> {
+        let first_run = self
+            .runs
+            .range(..=start)
+            .next_back()
+            .map_or(start, |(first, _)| *first);
+        let runs = self
+            .runs
+            .range(first_run..)
+            .take_while(move |(first, _)| **first < end);
+        let runs = runs.map(move |(first, run)| (start.max(*first)..end.min(run.end), run));
+        runs.filter(|(offsets, _)| !offsets.is_empty())
+    }
+
+    /// The unfinished offsets of the window that lie in a range.
+    fn unfinished(&self, offsets: Range<i64>) -> impl Iterator<Item = i64> {
+        let runs = self
+            .overlapping(offsets)
+            .filter(|(_, run)| run.state != State::Finished);
+        runs.flat_map(|(offsets, _)| offsets)
     }
 
     /// Splits the runs at both ends of `offsets`, and returns the runs in between. Offsets outside the window are
@@ -426,44 +465,39 @@ impl Delivery {
         }
     }
 
-    /// Moves the start past the finished runs.
-    fn advance_start(&mut self) {
-        while let Some(first) = self
-            .runs
-            .first_entry()
-            .filter(|entry| entry.get().is_finished())
-        {
-            let end = first.remove().end;
-            if let Some(keys) = &mut self.keys {
-                keys.remove(self.start..end);
-            }
-            self.start = end;
-        }
-    }
-
-    /// Advances the start, and merges adjacent runs with the same state and delivery count.
+    /// Removes the finished runs, merges adjacent runs with the same state, and advances the start.
     fn normalize(&mut self) {
-        self.advance_start();
-        self.unindex_finished();
-        let mut joined = Vec::new();
+        let mut removed = Vec::new();
         let mut previous = None::<&mut Run>;
-        let mut end = self.start;
+        (self.start, self.unfinished, self.retries) = (self.end, 0, 0);
         for (&first, run) in &mut self.runs {
-            assert!(
-                first == end && run.end > first,
-                "the window has a hole at {end}"
-            );
-            end = run.end;
+            if run.state == State::Finished {
+                removed.push(first);
+                if let Some(keys) = &mut self.keys {
+                    keys.remove(first..run.end);
+                }
+                continue;
+            }
+            let length = run.end.saturating_sub(first);
+            if run.is_retry {
+                self.retries += length;
+            } else {
+                self.unfinished = self.unfinished.saturating_add(length);
+                self.start = self.start.min(first);
+            }
             match &mut previous {
-                Some(previous) if previous.count == run.count && previous.state == run.state => {
+                Some(previous) if previous.is_continued_by(first, run) => {
                     previous.end = run.end;
-                    joined.push(first);
+                    removed.push(first);
                 }
                 _ => previous = Some(run),
             }
         }
-        for first in joined {
+        for first in removed {
             self.runs.remove(&first);
+        }
+        if BrokenVariant::ReleaseFreesKey.is_active() {
+            self.unblock_successors_of_released();
         }
     }
 }

@@ -42,12 +42,14 @@ pub(crate) fn read(
             sequence: value.snapshot_epoch,
             start: Offset::new(value.start_offset),
             ranges: ranges.collect(),
+            failed: Vec::new(),
         };
         let written_at = Timestamp::from_millis(value.write_timestamp);
         Stored {
             snapshot,
             written_at,
             initial_partitions: Some(value.initial_partitions).filter(|count| *count >= 0),
+            next_slot: 0,
         }
     });
     Ok((key.group_id, partition, value))
@@ -68,6 +70,7 @@ pub(super) fn write(
              snapshot,
              written_at,
              initial_partitions,
+             ..
          }| {
             let batches = snapshot.ranges.iter().map(|range| StateBatch {
                 first_offset: range.first,

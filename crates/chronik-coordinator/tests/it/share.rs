@@ -3,6 +3,7 @@
 
 mod delivery;
 mod key_order;
+mod parts;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -103,6 +104,7 @@ fn write(
         sequence,
         start: Offset::new(start),
         ranges: ranges(start),
+        failed: Vec::new(),
     };
     operate(bench, 0, ShareOperation::Write(snapshot)).map(drop)
 }

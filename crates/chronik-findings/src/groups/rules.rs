@@ -87,6 +87,30 @@ struct Case<'a> {
     id: String,
 }
 
+fn failed_jobs(group: &GroupSample) -> Option<Finding> {
+    let of_topic = |topic: &TopicSample| -> i64 {
+        let counts = topic.partitions.iter().filter_map(|partition| {
+            let log_start = partition.log.as_ref().map_or(0, |log| log.start);
+            Some(partition.failed_jobs.as_ref()?.count_from(log_start))
+        });
+        counts.sum()
+    };
+    let topic = group.topics.iter().max_by_key(|topic| of_topic(topic))?;
+    let jobs: i64 = group.topics.iter().map(of_topic).sum();
+    // `chronik verify` rejects jobs on purpose.
+    (jobs > 0 && !group.name.starts_with("chronik-verify-")).then(|| {
+        let subject = Subject::Group(group.name.clone());
+        let most = if of_topic(topic) < jobs { ", most of them" } else { "" };
+        let cause = format!("share {subject} has {jobs} failed job{}{most} in {}", if jobs == 1 { "" } else { "s" }, topic.name);
+        let name = argument(&group.name);
+        let remedy = format!(
+            "list them with `chronik group jobs {name} --failed`; when the cause is fixed, run `chronik group retry \
+             {name}`, or give them up with `chronik group discard {name}`"
+        );
+        Finding::new(code::JOBS_FAILED, subject, cause).with_remedy(remedy).in_topic(&topic.name)
+    })
+}
+
 pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<Finding> {
     let case = Case::new(now, group, track);
     let looping = rebalances::evaluate(now, group, track.caught_up_ms.max(track.first_ms));
@@ -119,6 +143,7 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<
         looping,
         case.unassigned(),
         case.expiring(),
+        failed_jobs(group),
     ];
     let mut found: Vec<_> = found
         .into_iter()

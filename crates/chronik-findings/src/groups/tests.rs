@@ -125,6 +125,7 @@ impl World {
         };
         let has_members = !self.members.is_empty();
         let mut partition = PartitionSample {
+            failed_jobs: None,
             partition: 0,
             committed: Some(self.committed),
             committed_ms: self.committed_ms,

@@ -19,6 +19,7 @@ pub(crate) type Behaviour = fn(&mut Application, i64);
 pub(crate) struct Application {
     pub(crate) name: &'static str,
     pub(crate) behaviour: Behaviour,
+    pub(crate) has_failed_job: bool,
     pub(crate) retention: i64,
     /// The coordinator's events.
     pub(crate) events: VecDeque<(i64, String)>,
@@ -46,6 +47,7 @@ impl Application {
         Self {
             name,
             behaviour,
+            has_failed_job: false,
             retention: 7 * DAY,
             events: VecDeque::new(),
             partitions: Default::default(),
@@ -190,6 +192,9 @@ impl Application {
             committed: log.committed,
             committed_ms: log.committed_ms,
             member: self.member.map(|_| 0),
+            failed_jobs: self
+                .has_failed_job
+                .then(|| std::sync::Arc::new(OneJob) as _),
             log: None,
         };
         let (_, position) = evaluator.position(self.name, "t", &sample);
@@ -209,5 +214,14 @@ impl Application {
             ..LogInfo::default()
         });
         sample
+    }
+}
+
+#[derive(Debug)]
+struct OneJob;
+
+impl chronik_findings::groups::FailedJobs for OneJob {
+    fn count_from(&self, _offset: i64) -> i64 {
+        1
     }
 }

@@ -2,7 +2,6 @@
 
 use chronik_findings::blocking_keys::BlockingKeys;
 use chronik_findings::code::{self, Code};
-use chronik_findings::discards::Discards;
 use chronik_findings::events::{Event, Events};
 use chronik_findings::faults::{Faults, confirm};
 use chronik_findings::groups::GroupEvaluator;
@@ -18,7 +17,6 @@ pub(crate) struct Cluster {
     pub(crate) round: i64,
     pub(crate) applications: Vec<Application>,
     pub(crate) faults: [Faults; 3],
-    pub(crate) discards: Discards,
     pub(crate) blocking_keys: BlockingKeys,
     /// A node that is down, and the round in which it returns.
     pub(crate) down: Option<(i32, i64)>,
@@ -108,7 +106,6 @@ impl Cluster {
             suspicions.extend(suspected);
         }
         findings.extend(confirm(suspicions));
-        findings.extend(self.discards.findings(now));
         findings.extend(self.blocking_keys.findings(now));
         findings.extend(nodes::crashes(now, NodeId::new(3), &self.events));
         for finding in &mut findings {

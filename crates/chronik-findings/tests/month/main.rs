@@ -7,7 +7,6 @@ mod cluster;
 
 use chronik_findings::blocking_keys::BlockedPartition;
 use chronik_findings::clients::Identity;
-use chronik_findings::discards::Outcomes;
 use chronik_findings::faults::Fault;
 use chronik_findings::{Subject, code};
 
@@ -215,17 +214,8 @@ const INCIDENTS: [(&code::Code, Incident); 11] = [
         };
         cluster.blocking_keys.record(now, "workers", blocked);
     }),
-    (code::JOBS_DISCARDED, |cluster, _| {
-        let now = cluster.now();
-        cluster.discards.record(
-            now,
-            "workers",
-            "jobs",
-            Outcomes {
-                exhausted: 1,
-                ..Outcomes::default()
-            },
-        );
+    (code::JOBS_FAILED, |cluster, _| {
+        cluster.victim().has_failed_job = true
     }),
 ];
 
@@ -242,7 +232,10 @@ fn each_incident_at_a_random_time_of_that_month_is_sent_within_ten_minutes() {
             restart_sometimes(&mut cluster, 2);
             match cluster.round - start {
                 elapsed if (0..15 * MINUTE).contains(&elapsed) => incident(&mut cluster, elapsed),
-                _ => cluster.victim().behaviour = service,
+                _ => {
+                    cluster.victim().behaviour = service;
+                    cluster.victim().has_failed_job = false;
+                }
             }
             cluster.step();
         }

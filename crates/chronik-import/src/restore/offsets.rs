@@ -1,4 +1,4 @@
-//! Restores the groups' offsets for the restored topics.
+//! Restores the groups' offsets and failed jobs for the restored topics.
 //!
 //! Invariant: every restored group offset lies within the restored records, because a consumer would reset an offset
 //! that is out of range. No offset is set after a topic's promotion.
@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_client::{Commit, Commits};
+use chronik_client::{Commit, Commits, JobAction};
 use chronik_controller::MetadataImage;
+use chronik_protocol::FailedPage;
 use chronik_records::time::rfc3339;
 use chronik_remote::GroupOffsets;
 use chronik_types::words::some_of;
@@ -115,6 +116,7 @@ impl Restore<'_> {
         let mut commits = BTreeMap::<String, Commits>::new();
         let mut shares = BTreeSet::new();
         let mut overtaken = BTreeSet::new();
+        let mut failed_jobs = Vec::new();
         for group in stored {
             let positions = group.positions.into_iter().filter_map(|position| {
                 let topic = by_id.get(&position.partition_key.0)?;
@@ -122,6 +124,13 @@ impl Restore<'_> {
                 let point = topic.points.get(usize::try_from(id.get()).ok()?)?;
                 if topic.since.is_some() && position.offset < point.manifest.log_start {
                     overtaken.insert(group.name.clone());
+                }
+                if !position.failed_jobs.is_empty() {
+                    failed_jobs.push((
+                        group.name.clone(),
+                        (topic.name.clone(), id),
+                        position.failed_jobs,
+                    ));
                 }
                 let commit = Commit {
                     offset: position
@@ -162,6 +171,22 @@ impl Restore<'_> {
                 .collect_btree();
             client
                 .set_share_group_offsets(&group, &starts)
+                .await
+                .map_err(Error::Target)?;
+        }
+        for (group, partition, pages) in failed_jobs {
+            let mut jobs = Vec::new();
+            for (name, bytes) in pages {
+                let page = FailedPage::parse(name, &bytes);
+                let malformed = || {
+                    Error::Failed(format!(
+                        "the failed jobs of share group {group} are malformed"
+                    ))
+                };
+                jobs.extend(page.ok_or_else(malformed)?.ranges());
+            }
+            client
+                .change_jobs(&group, &partition, JobAction::Restore, &jobs)
                 .await
                 .map_err(Error::Target)?;
         }

@@ -1,4 +1,4 @@
-//! Removes records from a stored batch, for compaction and for the members of a share group.
+//! Removes records from a stored batch, for compaction.
 //!
 //! A retained record keeps its offset, timestamp, key, value and headers. The batch keeps its base offset, last offset,
 //! producer, sequence, leader epoch and codec. The missing records are therefore the only change that is visible to
@@ -13,7 +13,7 @@ use super::header::{
 use super::rewrite::{Target, put, rewrite, seal};
 use super::stream::{RecordHead, RecordStream};
 use super::{BatchError, BatchHeader, RecordProblem};
-use crate::{Codec, CodecLimits, varint};
+use crate::{CodecLimits, varint};
 
 /// The fields of a record that decide whether compaction retains it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,32 +68,6 @@ pub fn retain(
         base_timestamp: delete_horizon.unwrap_or(header.base_timestamp),
         size_max: usize::MAX,
     };
-    rewrite_with(batch, &target, limits, keep)
-}
-
-/// Like [`retain`], but the result is not compressed. Fails with [`BatchError::TooLarge`] if it would be larger than
-/// `batch`.
-pub fn retain_uncompressed(
-    batch: &[u8],
-    limits: CodecLimits,
-    keep: impl Fn(StoredRecord<'_>) -> bool,
-) -> Result<Option<Bytes>, BatchError> {
-    let header = BatchHeader::parse(batch)?;
-    let target = Target {
-        how: Codec::None.into(),
-        attributes: header.attributes & !CODEC_BITS,
-        base_timestamp: header.base_timestamp,
-        size_max: header.size(),
-    };
-    rewrite_with(batch, &target, limits, keep)
-}
-
-fn rewrite_with(
-    batch: &[u8],
-    target: &Target,
-    limits: CodecLimits,
-    keep: impl Fn(StoredRecord<'_>) -> bool,
-) -> Result<Option<Bytes>, BatchError> {
     let select = |stream: &mut RecordStream<'_>, _: i32, out: &mut BytesMut| {
         let fields = Fields::read(stream)?;
         let record = fields.record(stream);
@@ -105,7 +79,7 @@ fn rewrite_with(
         put_length(out, fields.value_length);
         Ok(Some(fields.head))
     };
-    rewrite(batch, target, limits, select)
+    rewrite(batch, &target, limits, select)
 }
 
 /// Returns the batch at the start of `batch`, uncompressed and without any records. The empty batch preserves the
@@ -145,7 +119,7 @@ impl Fields {
     }
 }
 
-fn put_length(out: &mut BytesMut, length: Option<usize>) {
+pub(super) fn put_length(out: &mut BytesMut, length: Option<usize>) {
     // The conversion cannot fail, because the length was read as an `i32`.
     let length = length.and_then(|length| i32::try_from(length).ok());
     varint::put_i32(out, length.unwrap_or(-1));

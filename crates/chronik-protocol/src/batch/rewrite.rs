@@ -142,8 +142,10 @@ fn copy(
             continue;
         };
         let left = stream.record_left();
-        left.and_then(|left| put_start(&mut start, head, target, fields.len() + left))
-            .map_err(|problem| stream.error(index, problem))?;
+        left.and_then(|left| {
+            put_start(&mut start, head, target.base_timestamp, fields.len() + left)
+        })
+        .map_err(|problem| stream.error(index, problem))?;
         write(&start, 0)?;
         write(&fields, 0)?;
         loop {
@@ -162,13 +164,13 @@ fn copy(
 }
 
 /// Writes a record's length and head. `rest` is the number of bytes that follow the head.
-fn put_start(
+pub(super) fn put_start(
     out: &mut BytesMut,
     head: RecordHead,
-    target: &Target,
+    base_timestamp: i64,
     rest: usize,
 ) -> Result<(), RecordProblem> {
-    let delta = head.timestamp.wrapping_sub(target.base_timestamp);
+    let delta = head.timestamp.wrapping_sub(base_timestamp);
     let length = 1 + varint::len_i64(delta) + varint::len_i32(head.offset_delta) + rest;
     let length = i32::try_from(length).map_err(|_| RecordProblem::Length(i32::MAX))?;
     varint::put_i32(out, length);

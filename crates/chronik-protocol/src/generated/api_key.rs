@@ -120,6 +120,8 @@ pub enum ApiKey {
     RecordCopiedAcls = 10016,
     DescribeTrash = 10017,
     AlterTrash = 10018,
+    DescribeShareJobs = 10019,
+    AlterShareJobs = 10020,
 }
 
 impl ApiKey {
@@ -235,6 +237,8 @@ impl ApiKey {
         Self::RecordCopiedAcls,
         Self::DescribeTrash,
         Self::AlterTrash,
+        Self::DescribeShareJobs,
+        Self::AlterShareJobs,
     ];
 
     /// The number on the wire.
@@ -355,6 +359,8 @@ impl ApiKey {
             10016 => Some(Self::RecordCopiedAcls),
             10017 => Some(Self::DescribeTrash),
             10018 => Some(Self::AlterTrash),
+            10019 => Some(Self::DescribeShareJobs),
+            10020 => Some(Self::AlterShareJobs),
             _ => None,
         }
     }
@@ -472,6 +478,8 @@ impl ApiKey {
             Self::RecordCopiedAcls => "RecordCopiedAcls",
             Self::DescribeTrash => "DescribeTrash",
             Self::AlterTrash => "AlterTrash",
+            Self::DescribeShareJobs => "DescribeShareJobs",
+            Self::AlterShareJobs => "AlterShareJobs",
         }
     }
 
@@ -588,6 +596,8 @@ impl ApiKey {
             Self::RecordCopiedAcls => 0..=0,
             Self::DescribeTrash => 0..=0,
             Self::AlterTrash => 0..=0,
+            Self::DescribeShareJobs => 0..=0,
+            Self::AlterShareJobs => 0..=0,
         }
     }
 
@@ -704,6 +714,8 @@ impl ApiKey {
             Self::RecordCopiedAcls => 0,
             Self::DescribeTrash => 0,
             Self::AlterTrash => 0,
+            Self::DescribeShareJobs => 0,
+            Self::AlterShareJobs => 0,
         }
     }
 
@@ -820,6 +832,8 @@ impl ApiKey {
             Self::RecordCopiedAcls => Some(0),
             Self::DescribeTrash => Some(0),
             Self::AlterTrash => Some(0),
+            Self::DescribeShareJobs => Some(0),
+            Self::AlterShareJobs => Some(0),
         }
     }
 }

@@ -8,6 +8,8 @@ use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Request
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeShareGroupOffsetsRequest {
     pub groups: Vec<DescribeShareGroupOffsetsRequestGroup>,
+    /// v1+, tag 10000
+    pub include_failed_jobs: bool,
 }
 
 impl Wire for DescribeShareGroupOffsetsRequest {
@@ -15,16 +17,24 @@ impl Wire for DescribeShareGroupOffsetsRequest {
 
     #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let v = d.version();
         let mut m = Self::default();
         m.groups = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            10000 if v >= 1 => d.tagged(&mut m.include_failed_jobs),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        let v = e.version();
         e.write(&self.groups)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if v >= 1 && self.include_failed_jobs {
+            e.tagged(tags, 10000, &self.include_failed_jobs)?;
+        }
         Ok(())
     }
 }

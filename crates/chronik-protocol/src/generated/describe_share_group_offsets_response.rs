@@ -125,6 +125,8 @@ pub struct DescribeShareGroupOffsetsResponsePartition {
     pub lag: i64,
     pub error_code: i16,
     pub error_message: Option<Str>,
+    /// v1+, tag 10000
+    pub failed_jobs: i64,
 }
 
 impl Default for DescribeShareGroupOffsetsResponsePartition {
@@ -136,6 +138,7 @@ impl Default for DescribeShareGroupOffsetsResponsePartition {
             lag: -1,
             error_code: 0,
             error_message: None,
+            failed_jobs: 0,
         }
     }
 }
@@ -153,7 +156,10 @@ impl Wire for DescribeShareGroupOffsetsResponsePartition {
         d.read_if(v >= 1, &mut m.lag)?;
         m.error_code = d.read()?;
         m.error_message = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            10000 if v >= 1 => d.tagged(&mut m.failed_jobs),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -166,7 +172,10 @@ impl Wire for DescribeShareGroupOffsetsResponsePartition {
         e.write_if(v >= 1, &self.lag)?;
         e.write(&self.error_code)?;
         e.write(&self.error_message)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if v >= 1 && self.failed_jobs != 0 {
+            e.tagged(tags, 10000, &self.failed_jobs)?;
+        }
         Ok(())
     }
 }

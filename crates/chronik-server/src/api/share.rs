@@ -6,6 +6,7 @@
 pub(super) mod acknowledge;
 pub(super) mod delivery;
 pub(super) mod fetch;
+pub(super) mod jobs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

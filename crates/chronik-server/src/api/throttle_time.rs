@@ -63,5 +63,5 @@ without_field! {
     DescribeShareDeliveryResponse ImportBatchesResponse FlushBackupResponse ImportTransactionsResponse
     DescribeTablesResponse InspectTableResponse EraseTableRowsResponse SalvageLogsResponse
     RecordAppliedFilesResponse DescribeDiagnosticsResponse AlterAlertsResponse AlterSecurityResponse
-    RecordCopiedAclsResponse DescribeTrashResponse AlterTrashResponse
+    RecordCopiedAclsResponse DescribeTrashResponse AlterTrashResponse DescribeShareJobsResponse AlterShareJobsResponse
 }

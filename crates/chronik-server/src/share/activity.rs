@@ -42,9 +42,8 @@ pub(super) struct Activity {
 #[derive(Clone)]
 pub(super) struct Dropped {
     pub(super) topic: String,
-    /// The error with which the dead-letter topic refused the dead letters. `None` if they were dropped because of a
-    /// misconfiguration that is visible in the metadata.
-    pub(super) refusal: Option<String>,
+    /// The error with which the dead-letter topic refused the dead letters.
+    pub(super) refusal: String,
     pub(super) at: Instant,
 }
 
@@ -99,14 +98,12 @@ pub(crate) fn describe_delivery(
     let copies = image.config(&group, dead_letter_topic::COPY);
     let copies = copies.is_some_and(is_true);
     let fault = if ShareConfig::allows_dead_letters(image) {
-        dead_letter_topic::check(node, image, name).err()
+        dead_letter_topic::check(node, image, name, copies).err()
     } else {
         Some("is not used below level 2 of the feature share.version".to_owned())
     };
-    let fault =
-        fault.or_else(|| dead_letter_topic::needs_keys(node, image, name).filter(|_| !copies));
-    let fault = fault.or_else(|| dropped.as_ref()?.refusal.clone());
-    described.is_dropping = fault.is_some() && dropped.is_some();
+    described.is_dropping = fault.is_none() && dropped.is_some();
+    let fault = fault.or_else(|| Some(dropped?.refusal));
     described.dead_letter_fault = fault.map(|fault| {
         if may_describe(name) {
             format!("the topic {name:.NAME_BYTES_MAX$} {fault}").into()

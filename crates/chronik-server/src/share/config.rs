@@ -9,7 +9,7 @@ use chronik_controller::group_config::{
 };
 use chronik_coordinator::{DeliverySettings, ReleaseBackoff};
 use chronik_settings::{GroupSettingsLookup, NodeConfig};
-use chronik_types::{GroupProtocol, IsolationLevel};
+use chronik_types::{ChronikVersion, GroupProtocol, IsolationLevel};
 
 /// The level of `share.version` that adds dead-letter topics.
 const DEAD_LETTERS_LEVEL: i16 = 2;
@@ -20,7 +20,7 @@ pub(crate) struct ShareConfig {
     pub(super) isolation: IsolationLevel,
     pub(super) reset: OffsetReset,
     pub(super) dead_letter_topic: Option<String>,
-    /// Whether a dead letter includes the key, the value and the schema ids of the original record.
+    /// Whether a dead letter includes the key, the value and the headers of the original record.
     pub(super) copies_records: bool,
 }
 
@@ -52,13 +52,15 @@ impl ShareConfig {
                 locks_max: i64::try_from(locks_max).expect("the node's settings limit it"),
                 may_renew: group.is_true("share.renew.acknowledge.enable"),
                 has_dead_letters: topic.is_some(),
+                keeps_failed_jobs: image.has_level(ChronikVersion::SafeDefaults),
                 has_key_order: group.text(SHARE_ORDER) == "key",
                 backoff: (group.text(BACKOFF_MODE) != "off").then(|| ReleaseBackoff {
                     initial: group.millis(BACKOFF),
                     max: group.millis(BACKOFF_MAX).min(Duration::from_millis(
                         config.group_protocols.numbers[BACKOFF_LIMIT],
                     )),
-                    is_exponential: group.text(BACKOFF_MODE) == "exponential",
+                    is_exponential: group.text(BACKOFF_MODE) != "fixed",
+                    skips_first: group.text(BACKOFF_MODE) == "exponential_after_first",
                 }),
             },
             isolation: match group.text("share.isolation.level") {

@@ -14,7 +14,12 @@ const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
 /// Checks that a topic may receive dead letters. A missing topic passes if it may be created. The error is a phrase to
 /// put after the topic's name, such as "does not exist".
-pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<(), String> {
+pub(super) fn check(
+    node: &Broker,
+    image: &MetadataImage,
+    name: &str,
+    copies_records: bool,
+) -> Result<(), String> {
     let settings = node.in_force(image).settings;
     let setting = |name| {
         settings
@@ -32,17 +37,15 @@ pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<
             .then_some(())
             .ok_or_else(|| "does not exist".to_owned());
     };
-    match effective(image, &node.config, &topic.name, ENABLE) {
-        Some(enabled) if is_true(enabled.value) => Ok(()),
-        _ => Err(format!("does not have {ENABLE}=true")),
+    if !effective(image, &node.config, &topic.name, ENABLE)
+        .is_some_and(|enabled| is_true(enabled.value))
+    {
+        return Err(format!("does not have {ENABLE}=true"));
     }
-}
-
-/// Returns an error phrase if the topic is compacted. A compacted topic requires keys, but dead letters have keys only
-/// if the group copies the original records.
-pub(super) fn needs_keys(node: &Broker, image: &MetadataImage, name: &str) -> Option<String> {
-    let config = log_config(image, &node.config, &image.topic(name)?.name);
-    config
-        .cleanup_compact
-        .then(|| format!("is compacted, and a letter has no key without {COPY}=true"))
+    if !copies_records && log_config(image, &node.config, &topic.name).cleanup_compact {
+        return Err(format!(
+            "is compacted, and a letter has no key without {COPY}=true"
+        ));
+    }
+    Ok(())
 }

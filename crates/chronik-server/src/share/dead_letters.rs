@@ -1,8 +1,8 @@
-//! Writes the records that a share group has given up on to its dead-letter topic (KIP-1191).
+//! Writes a share group's failed jobs to its dead-letter topic (KIP-1191).
 //!
-//! A record moves to the Archived state only after its dead letter is committed, so a dead letter may be written twice
-//! after a leader change. While the topic is unavailable, the records wait and stay in the delivery window. If the
-//! configuration allows no dead letter, the records are archived without one, as in Kafka.
+//! A job needs a letter until one is committed, so a letter may be written twice after a leader change. While the topic
+//! is unavailable, missing or misconfigured, the letters wait, and hold up no other job. A letter that the topic itself
+//! refuses is dropped, so that it does not hold up the later ones. Its job stays among the failed jobs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{CreatableTopic, CreateTopics};
-use chronik_coordinator::{DeadLetter, DeadLetterCause};
+use chronik_coordinator::DeadLetter;
 use chronik_io::task;
-use chronik_protocol::{BatchBuilder, BatchIter, Codec, Record, RecordHeader, RecordIter};
+use chronik_protocol::{
+    BatchBuilder, BatchError, BatchHeader, BatchIter, Codec, Record, RecordHeader, RecordIter,
+};
 use chronik_replication::Acks;
 use chronik_settings::topic::produce_rules;
 use chronik_types::{ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
@@ -26,14 +28,6 @@ use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::{Partition, ReadRequest};
 use crate::replica::validator::{Allowance, AppendRequest};
 
-/// The name prefixes of the headers that a dead letter keeps. The first three carry a schema id, for Confluent's and
-/// Apicurio's serializers. The last counts how often the record has returned from a dead-letter topic.
-const KEPT_HEADERS: [&str; 4] = [
-    "__key_schema_id",
-    "__value_schema_id",
-    "apicurio.",
-    "chronik.redrive.",
-];
 /// The maximum number of dead letters in one batch.
 const LETTERS_MAX: usize = 1000;
 /// The size limit of a batch of dead letters. `READ_BYTES` limits each read of the original records.
@@ -61,7 +55,7 @@ struct Destination {
 }
 
 impl Shares {
-    /// Writes one batch of a partition's dead letters. Returns whether any records were archived.
+    /// Writes one batch of a partition's dead letters. Returns whether any letter was written or dropped.
     pub(crate) async fn write_dead_letters(
         &self,
         group: &ShareGroup,
@@ -76,32 +70,21 @@ impl Shares {
         let written = self
             .try_dead_letters(id, &config, &partition.log, &letters)
             .await;
-        let (fault, is_refusal) = match written {
+        let fault = match written {
             Ok(written) => {
                 count(&self.counters.dead_letters_written, written);
                 self.activities.lock().change(id, |activity| {
                     activity.letters_written += i64::try_from(written).unwrap_or(0);
                     activity.last_drop = None;
                 });
-                partition.archive(self, &letters[..written]);
+                partition.finish_letters(self, &letters[..written]);
                 return true;
             }
-            Err(Unwritten::Later(code)) => {
-                if self
-                    .warnings
-                    .should_log(id.to_owned(), code.name().to_owned())
-                {
-                    tracing::warn!(
-                        event = "dead_letters_delayed",
-                        group = ?id,
-                        error = code.name(),
-                        "cannot write to the dead-letter topic of a share group; retrying"
-                    );
-                }
-                return false;
+            Err(Unwritten::Later(code)) => return self.delay_letters(id, code.name()),
+            Err(Unwritten::Misconfigured(fault)) => {
+                return self.delay_letters(id, &format!("the topic {fault}"));
             }
-            Err(Unwritten::Misconfigured(fault)) => (fault, false),
-            Err(Unwritten::Refused(fault)) => (fault, true),
+            Err(Unwritten::Refused(fault)) => fault,
         };
         let topic = config.dead_letter_topic.as_deref().unwrap_or("the group");
         let reason = format!("{topic} {fault}");
@@ -112,20 +95,32 @@ impl Shares {
                 partition = %partition.log.name(),
                 offset = letters[0].offset,
                 ?reason,
-                "records of a share group are archived without dead letters"
+                "the dead-letter topic of a share group has refused letters"
             );
         }
         self.activities.lock().change(id, |activity| {
             activity.letters_dropped += i64::try_from(letters.len()).unwrap_or(0);
             activity.last_drop = Some(Dropped {
                 topic: format!("{topic:.255}"),
-                refusal: is_refusal.then_some(fault),
+                refusal: fault,
                 at: self.node.env.clock.now(),
             });
         });
         count(&self.counters.dead_letters_dropped, letters.len());
-        partition.archive(self, &letters);
+        partition.finish_letters(self, &letters);
         true
+    }
+
+    fn delay_letters(&self, group: &str, error: &str) -> bool {
+        if self.warnings.should_log(group.to_owned(), error.to_owned()) {
+            tracing::warn!(
+                event = "dead_letters_delayed",
+                ?group,
+                error,
+                "cannot write to the dead-letter topic of a share group; retrying"
+            );
+        }
+        false
     }
 
     /// Writes one batch from the start of `letters`, and returns how many dead letters it holds.
@@ -139,7 +134,7 @@ impl Shares {
         let name = config.dead_letter_topic.as_deref();
         let name =
             name.ok_or_else(|| Unwritten::Misconfigured("has no dead-letter topic".to_owned()))?;
-        let destination = self.destination(name, source.partition).await?;
+        let destination = self.destination(name, config, source.partition).await?;
         let (letters, mut originals) = if config.copies_records {
             self.read_originals(source, letters)
                 .await
@@ -148,31 +143,16 @@ impl Shares {
             (letters, BTreeMap::new())
         };
         let now = self.node.env.clock.wall().as_millis();
-        let mut batch = BatchBuilder::new(Codec::None);
-        let mut written = 0;
-        for letter in letters {
-            let mut headers = headers(group, source, letter);
-            let mut original = originals.remove(&letter.offset);
-            let bytes = 32 + header_bytes(&headers) + original.as_ref().map_or(0, content_bytes);
-            if batch.size() + bytes > destination.batch_bytes_max {
-                if written > 0 {
-                    break;
-                }
-                // The original record is too large to copy. Write the dead letter without it; the headers still
-                // identify the record.
-                original = None;
-            }
-            let (key, value) = original.map_or((None, None), |original| {
-                headers.extend(original.headers);
-                (original.key, original.value)
-            });
-            let pushed = batch.push(now, key.as_deref(), value.as_deref(), &headers);
-            pushed.map_err(|error| Unwritten::Refused(format!("cannot take them: {error}")))?;
-            written += 1;
-        }
-        let batch = batch
-            .build()
-            .map_err(|error| Unwritten::Refused(format!("cannot take them: {error}")))?;
+        let letters = letters.iter().map(|letter| {
+            (
+                originals.remove(&letter.offset),
+                headers(group, source, letter),
+            )
+        });
+        let (letters, bytes_max): (Vec<_>, _) = (letters.collect(), destination.batch_bytes_max);
+        let built = task::blocking(move || build_batch(&letters, now, bytes_max)).await;
+        let (batch, written) =
+            built.map_err(|error| Unwritten::Refused(format!("cannot take them: {error}")))?;
         match self.send_dead_letters(&destination, batch).await {
             Ok(()) => Ok(written),
             Err(code) if code.is_retriable() => Err(Unwritten::Later(code)),
@@ -185,8 +165,14 @@ impl Shares {
 
     /// Returns the partition that receives the dead letters of a source partition. Creates the topic if auto-creation
     /// is enabled.
-    async fn destination(&self, name: &str, source: PartitionId) -> Result<Destination, Unwritten> {
-        let check = |image| dead_letter_topic::check(&self.node, image, name);
+    async fn destination(
+        &self,
+        name: &str,
+        config: &ShareConfig,
+        source: PartitionId,
+    ) -> Result<Destination, Unwritten> {
+        let check =
+            |image| dead_letter_topic::check(&self.node, image, name, config.copies_records);
         let image = self.node.image();
         check(&image).map_err(Unwritten::Misconfigured)?;
         if image.topic(name).is_none() {
@@ -235,7 +221,7 @@ impl Shares {
         match error.map(|error| error.code) {
             None | Some(ErrorCode::TopicAlreadyExists) => Ok(()),
             Some(ErrorCode::InvalidTopicException) => {
-                Err(Unwritten::Refused("has an invalid name".to_owned()))
+                Err(Unwritten::Misconfigured("has an invalid name".to_owned()))
             }
             // Other errors are retried, because they occur, for example, while too few nodes are up.
             Some(code) => Err(Unwritten::Later(code)),
@@ -333,6 +319,44 @@ impl Shares {
     }
 }
 
+/// Builds a batch of as many letters as fit, and returns their number. A letter is the original record, if it is copied,
+/// and the headers about its failure. One that is too large alone is compressed, or else loses the original record.
+fn build_batch(
+    letters: &[(Option<Record>, Vec<RecordHeader>)],
+    now: i64,
+    bytes_max: usize,
+) -> Result<(Bytes, usize), BatchError> {
+    let build = |codec, letters: &[(Option<Record>, Vec<RecordHeader>)]| {
+        let mut batch = BatchBuilder::new(codec);
+        for (original, failure) in letters {
+            let original = original.as_ref();
+            let headers = [original.map_or(&[][..], |record| &record.headers), failure].concat();
+            let key = original.and_then(|record| record.key.as_deref());
+            batch.push(
+                now,
+                key,
+                original.and_then(|record| record.value.as_deref()),
+                &headers,
+            )?;
+        }
+        batch.build()
+    };
+    let mut bytes = BatchHeader::SIZE;
+    let fitting = letters.iter().take_while(|(original, failure)| {
+        bytes += 32 + header_bytes(failure) + original.as_ref().map_or(0, content_bytes);
+        bytes <= bytes_max
+    });
+    let fitting = fitting.count();
+    if fitting > 0 {
+        return Ok((build(Codec::None, &letters[..fitting])?, fitting));
+    }
+    let compressed = build(Codec::Zstd, &letters[..1])?;
+    if compressed.len() <= bytes_max {
+        return Ok((compressed, 1));
+    }
+    Ok((build(Codec::None, &[(None, letters[0].1.clone())])?, 1))
+}
+
 /// Returns the records at the sorted `offsets`, and the offset up to which `batches` were searched.
 fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>) {
     let mut found = BTreeMap::new();
@@ -350,18 +374,11 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
         let records = RecordIter::new(&batch, DECOMPRESSED_BYTES_MAX)
             .into_iter()
             .flatten();
-        for mut record in records.map_while(Result::ok) {
+        for record in records.map_while(Result::ok) {
             // Count the size of every record, even if it is not wanted. Keeping any one record keeps its whole
             // decompressed batch in memory.
             kept += 16 + content_bytes(&record);
             if offsets.binary_search(&record.offset).is_ok() {
-                let is_kept = |key: &[u8]| {
-                    KEPT_HEADERS
-                        .iter()
-                        .any(|prefix| key.starts_with(prefix.as_bytes()))
-                };
-                record.headers.retain(|header| is_kept(&header.key));
-                record.headers.shrink_to_fit();
                 found.insert(record.offset, record);
             }
         }
@@ -385,9 +402,10 @@ fn header_bytes(headers: &[RecordHeader]) -> usize {
 }
 
 fn headers(group: &str, source: &Arc<Partition>, letter: &DeadLetter) -> Vec<RecordHeader> {
-    let message = match letter.cause {
-        DeadLetterCause::Rejected => "Offset rejected by client.",
-        DeadLetterCause::Exhausted => "Offset delivery count exceeded the threshold.",
+    let message = if letter.is_rejected {
+        "Offset rejected by client."
+    } else {
+        "Offset delivery count exceeded the threshold."
     };
     let headers = [
         ("__dlq.errors.topic", source.topic.to_string()),

@@ -3,29 +3,38 @@
 //!
 //! - `acquire`: reads the log and acquires records for a member.
 //! - `batches`: what the batches of such a read hold, and the part of them that the member receives.
+//! - `cache`: the batches that were unpacked for recent reads.
+//! - `jobs`: shows the jobs to an operator, and retries or discards the failed ones.
 
 mod acquire;
 mod batches;
+mod cache;
+mod jobs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::{
-    Acknowledgement, DeadLetter, Delivery, DeliverySettings, Finished, Refusal, ShareOwner,
-    ShareSnapshot,
+    Acknowledgement, DeadLetter, Delivery, DeliverySettings, Refusal, ShareOwner, ShareSnapshot,
 };
 use chronik_findings::blocking_keys::BlockedPartition;
-use chronik_findings::discards::Outcomes;
 use chronik_io::sync::Mutex;
 use chronik_protocol::Str;
 use chronik_types::{Instant, LeaderEpoch};
 
-use self::acquire::ReadSizes;
+use self::acquire::Reader;
 pub(crate) use self::acquire::{Acquisition, Wanted};
 use super::{PartitionKey, ShareConfig, Shares, count};
 use crate::replica::partition::{FetchWaiter, Partition};
 use crate::resources::memory_budget::{Budget, Reservation};
+
+/// What a snapshot includes.
+#[derive(Clone, Copy)]
+pub(super) struct Included {
+    changes: u64,
+    checks: u64,
+}
 
 /// The memory that a loaded partition takes besides its delivery window, in bytes.
 pub(super) const OWN_BYTES: usize = 1024;
@@ -40,7 +49,7 @@ pub(crate) struct SharePartition {
     led_since: LeaderEpoch,
     owner: ShareOwner,
     /// The mutex makes members read and acquire one at a time, so that no two read the same records.
-    reading: tokio::sync::Mutex<ReadSizes>,
+    reading: tokio::sync::Mutex<Reader>,
     state: Mutex<State>,
 }
 
@@ -130,6 +139,9 @@ impl SharePartition {
         let changes = state.delivery.changes();
         state.delivery.configure(&state.settings);
         let result = change(&mut state.delivery, &state.settings);
+        let failed = state
+            .delivery
+            .settle_failures(shares.node.env.clock.wall(), &state.settings);
         if chronik_types::IS_DEBUG_BUILD {
             state.delivery.check_invariants();
         }
@@ -137,24 +149,21 @@ impl SharePartition {
         if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
             state.wake();
         }
-        if state.delivery.changes() != changes && state.delivery.dead_letters().next().is_some() {
+        if state.delivery.changes() != changes && state.delivery.has_dead_letters(&state.settings) {
             shares.dead_letters_waiting.notify_one();
         }
-        let Finished {
-            accepted,
-            exhausted,
-            rejected,
-        } = state.delivery.take_finished();
-        if accepted + exhausted + rejected > 0 && !state.settings.has_dead_letters {
-            let outcomes = Outcomes {
-                accepted,
-                exhausted,
-                rejected,
-            };
-            shares
-                .node
-                .clients
-                .note_outcomes(&self.group, self.log.topic.as_str(), outcomes);
+        count(&shares.counters.failed, failed);
+        if failed > 0
+            && !state.settings.keeps_failed_jobs
+            && shares
+                .warnings
+                .should_log(self.group.to_string(), "dropped".to_owned())
+        {
+            tracing::warn!(
+                event = "failed_jobs_dropped",
+                group = ?self.group.as_str(),
+                "a share group's failed jobs are not kept until `chronik cluster upgrade` has run"
+            );
         }
         result
     }
@@ -198,24 +207,20 @@ impl SharePartition {
     }
 
     pub(crate) fn has_dead_letters(&self) -> bool {
-        self.state.lock().delivery.dead_letters().next().is_some()
+        let state = self.state.lock();
+        state.delivery.has_dead_letters(&state.settings) && state.delivery.has_room_for_changes()
     }
 
     pub(super) fn dead_letters(&self, max: usize) -> Vec<DeadLetter> {
-        self.state
-            .lock()
-            .delivery
-            .dead_letters()
-            .take(max)
-            .collect()
+        self.state.lock().delivery.dead_letters(max)
     }
 
-    pub(super) fn archive(&self, shares: &Shares, letters: &[DeadLetter]) {
-        self.change(shares, |delivery, _| delivery.archive(letters));
+    pub(super) fn finish_letters(&self, shares: &Shares, letters: &[DeadLetter]) {
+        self.change(shares, |delivery, _| delivery.finish_letters(letters));
     }
 
     /// Takes the next snapshot. Also returns the value to pass to [`Self::saved`] once the snapshot is committed.
-    pub(super) fn snapshot(&self, now: Instant) -> (ShareSnapshot, u64) {
+    pub(super) fn snapshot(&self, now: Instant) -> (ShareSnapshot, Included) {
         let mut state = self.state.lock();
         state.sequence = state.sequence.wrapping_add(1);
         state.snapshot_at = now;
@@ -224,8 +229,15 @@ impl SharePartition {
             sequence: state.sequence,
             start: state.delivery.start(),
             ranges: state.delivery.ranges(),
+            failed: state.delivery.unsaved_pages(),
         };
-        (snapshot, state.changes())
+        (
+            snapshot,
+            Included {
+                changes: state.delivery.changes(),
+                checks: state.checks,
+            },
+        )
     }
 
     /// Forces the next save even if nothing has changed. The coordinator's response to a save reveals whether the
@@ -234,9 +246,10 @@ impl SharePartition {
         self.state.lock().checks += 1;
     }
 
-    pub(super) fn saved(&self, changes: u64) {
+    pub(super) fn saved(&self, included: Included) {
         let mut state = self.state.lock();
-        state.saved_changes = state.saved_changes.max(changes);
+        state.saved_changes = state.saved_changes.max(included.changes + included.checks);
+        state.delivery.saved(included.changes);
     }
 
     /// Expires record locks, skips the records that retention has deleted, and closes the partition if it is idle.
@@ -244,19 +257,24 @@ impl SharePartition {
     /// attempted within `pause`.
     pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
         let now = shares.node.env.clock.now();
-        let start = self.log.known_start();
+        let (start, kept_start) = (self.log.known_start(), self.log.kept_start());
         self.state.lock().settings = shares.key_memory.limit(config.delivery);
         self.change(shares, |delivery, settings| {
             count(&shares.counters.timed_out, delivery.expire(now, settings));
             delivery.skip_to(start.unwrap_or_default());
+            delivery.forget_failures_below(kept_start.unwrap_or_default());
         });
         if config.delivery.has_key_order {
             self.report_blocking_key(shares, config, now);
         }
+        if let Ok(mut reader) = self.reading.try_lock() {
+            reader.cache.age();
+            self.trim_cache(&mut reader);
+        }
         let mut state = self.state.lock();
         state.charge(&shares.node.budgets.connections);
         let is_saved = state.saved_changes == state.changes();
-        let has_letters = state.delivery.dead_letters().next().is_some();
+        let has_letters = state.delivery.has_dead_letters(&state.settings);
         if has_letters {
             shares.dead_letters_waiting.notify_one();
         }

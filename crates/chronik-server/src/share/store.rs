@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_coordinator::{Reply, Request, ShareOperation, ShareRequest, ShareResult};
 use chronik_protocol::Str;
-use chronik_types::{CONSUMER_OFFSETS, ErrorCode, Offset, PartitionId, Timestamp, TopicId};
+use chronik_types::{
+    CONSUMER_OFFSETS, ChronikVersion, ErrorCode, Offset, PartitionId, Timestamp, TopicId,
+};
 use futures_util::{StreamExt, stream};
 
 use super::config::OffsetReset;
@@ -52,7 +54,7 @@ impl Shares {
             .filter(|log| group.partition(log.key()).is_none())
         {
             let Some(memory) = self.node.budgets.connections.try_reserve_spare(OWN_BYTES) else {
-                self.warn_of_load(group, "the memory for sessions is used up");
+                self.warn_of_memory(&group.id, "the memory for sessions is used up");
                 break;
             };
             starts.push(async move {
@@ -118,23 +120,24 @@ impl Shares {
                         refused.push((log, ErrorCode::NotLeaderOrFollower))
                     }
                     Err(code @ ErrorCode::UnknownTopicOrPartition) => refused.push((log, code)),
-                    Ok(None) | Err(_) => {
-                        self.warn_of_load(group, "the coordinator's memory for groups is used up")
-                    }
+                    Ok(None) | Err(_) => self.warn_of_memory(
+                        &group.id,
+                        "the coordinator's memory for groups is used up",
+                    ),
                 }
             }
         }
         refused
     }
 
-    fn warn_of_load(&self, group: &ShareGroup, reason: &str) {
+    fn warn_of_memory(&self, group: &str, reason: &str) {
         if self
             .warnings
-            .should_log(group.id.to_string(), reason.to_owned())
+            .should_log(group.to_owned(), reason.to_owned())
         {
             tracing::warn!(
                 event = "share_state_not_loaded",
-                group = ?group.id.as_str(),
+                ?group,
                 reason,
                 "a share group gets no records of a partition; raise chronik.memory.budget.bytes"
             );
@@ -193,7 +196,12 @@ impl Shares {
             for partition in &partitions[saved.len()..] {
                 let (topic, index) = partition.key();
                 let (snapshot, snapshot_changes) = partition.snapshot(clock.now());
-                bytes += 128 + group.len() + 24 * snapshot.ranges.len();
+                let pages: usize = snapshot
+                    .failed
+                    .iter()
+                    .map(|page| 64 + group.len() + page.bytes().len())
+                    .sum();
+                bytes += 256 + 2 * group.len() + 24 * snapshot.ranges.len() + pages;
                 operations.push((topic, index, ShareOperation::Write(snapshot)));
                 changes.push(snapshot_changes);
                 if bytes >= BATCH_BYTES {
@@ -213,6 +221,14 @@ impl Shares {
                 let partition = &partitions[saved.len()];
                 match result {
                     Ok(_) => partition.saved(changes),
+                    // The changes stay unsaved, so the partition delivers nothing until there is room for them.
+                    Err(ErrorCode::GroupMaxSizeReached) => {
+                        self.warn_of_memory(
+                            group,
+                            "the coordinator has no memory for more failed jobs",
+                        );
+                        clock.sleep_until(clock.now() + RETRY).await;
+                    }
                     Err(_) => partition.close(),
                 }
                 saved.push(result.map(drop).map_err(|_| ErrorCode::NotLeaderOrFollower));
@@ -220,6 +236,16 @@ impl Shares {
         }
         saved.resize(partitions.len(), Err(ErrorCode::CoordinatorNotAvailable));
         saved
+    }
+
+    pub(crate) async fn save_one(
+        &self,
+        group: &Str,
+        partition: &Arc<SharePartition>,
+    ) -> Result<(), ErrorCode> {
+        self.save(group, std::slice::from_ref(partition))
+            .await
+            .remove(0)
     }
 
     /// Sends the operations to the group's coordinator once, without a retry. The result has an entry for each
@@ -240,10 +266,15 @@ impl Shares {
         if node == self.node.config.node_id {
             return self.call_local_coordinator(group.clone(), operations).await;
         }
+        let has_level = image.has_level(ChronikVersion::SafeDefaults);
         let route = (Channel::Share, PeerApiKey::ShareState);
         let response = self
             .node
-            .call_peer(node, route, wire::encode_operations(group, &operations))
+            .call_peer(
+                node,
+                route,
+                wire::encode_operations(group, &operations, has_level),
+            )
             .await;
         match response
             .ok()

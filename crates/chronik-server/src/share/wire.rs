@@ -6,15 +6,17 @@
 //! state response: version u8, error i16, if 0 a list of (error i16, if 0 an optional snapshot)
 //! snapshot:       leader epoch i32, state epoch i32, creation time i64, sequence i32, start offset i64,
 //!                 list of (first i64, last i64, state u8, delivery count i16)
+//!                 in version 1, packed ranges (size u32, bytes) instead, and a list of pages (name i64, size u32, bytes)
 //! dead letters:   version u8, topic id, partition i32, size u32, a record batch
 //! their response: version u8, error i16
 //! ```
+//! Version 1 of the state messages needs level 28. A response has it only if it has pages, which exist from that level on.
 
 use bytes::Bytes;
 use chronik_coordinator::{
     ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange, StoredState,
 };
-use chronik_protocol::Str;
+use chronik_protocol::{FailedPage, Str};
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
@@ -27,17 +29,33 @@ const FORMAT: MessageFormat = MessageFormat {
     version: 0,
 };
 
+const WITH_PAGES: MessageFormat = MessageFormat {
+    version: 1,
+    ..FORMAT
+};
+
+const fn state_format(has_pages: bool) -> MessageFormat {
+    if has_pages { WITH_PAGES } else { FORMAT }
+}
+
+fn has_pages(message: &[u8]) -> bool {
+    message
+        .first()
+        .is_some_and(|version| *version > FORMAT.version)
+}
+
 type Results = Result<Vec<ShareResult>, ErrorCode>;
 
-pub(super) fn encode_operations(group: &str, operations: &Operations) -> Bytes {
-    FORMAT.encode(|w| {
+pub(super) fn encode_operations(group: &str, operations: &Operations, has_level: bool) -> Bytes {
+    let has_pages = has_level || operations.iter().any(|(_, _, operation)| matches!(operation, ShareOperation::Write(snapshot) if !snapshot.failed.is_empty()));
+    state_format(has_pages).encode(|w| {
         w.str(group);
         w.list(operations.iter(), |w, (topic, partition, operation)| {
             w.uuid(topic.get());
             w.i32(partition.get());
             w.bool(matches!(operation, ShareOperation::Write(_)));
             match operation {
-                ShareOperation::Write(snapshot) => write_snapshot(w, snapshot),
+                ShareOperation::Write(snapshot) => write_snapshot(w, snapshot, has_pages),
                 ShareOperation::Load {
                     leader_epoch,
                     start,
@@ -51,13 +69,14 @@ pub(super) fn encode_operations(group: &str, operations: &Operations) -> Bytes {
 }
 
 pub(super) fn decode_operations(bytes: &[u8]) -> Result<(Str, Operations), DecodeError> {
-    FORMAT.decode(bytes, |r| {
+    let has_pages = has_pages(bytes);
+    state_format(has_pages).decode(bytes, |r| {
         let group = r.str()?.into();
         let operations = r.list(|r| {
             let topic = TopicId::new(r.uuid()?);
             let partition = PartitionId::new(r.i32()?);
             let operation = if r.bool()? {
-                ShareOperation::Write(read_snapshot(r)?)
+                ShareOperation::Write(read_snapshot(r, has_pages)?)
             } else {
                 ShareOperation::Load {
                     leader_epoch: LeaderEpoch::new(r.i32()?),
@@ -71,11 +90,15 @@ pub(super) fn decode_operations(bytes: &[u8]) -> Result<(Str, Operations), Decod
 }
 
 pub(super) fn encode_results(results: &Results) -> Bytes {
-    FORMAT.encode(|w| {
+    let mut snapshots = results.iter().flatten().flatten().flatten();
+    let has_pages = snapshots.any(|snapshot| !snapshot.failed.is_empty());
+    state_format(has_pages).encode(|w| {
         write_result(w, results, |w, results| {
             w.list(results.iter(), |w, result| {
                 write_result(w, result, |w, snapshot| {
-                    w.option(snapshot.as_ref(), write_snapshot)
+                    w.option(snapshot.as_ref(), |w, snapshot| {
+                        write_snapshot(w, snapshot, has_pages)
+                    })
                 });
             });
         });
@@ -83,9 +106,10 @@ pub(super) fn encode_results(results: &Results) -> Bytes {
 }
 
 pub(super) fn decode_results(bytes: &[u8]) -> Result<Results, DecodeError> {
-    FORMAT.decode(bytes, |r| {
+    let has_pages = has_pages(bytes);
+    state_format(has_pages).decode(bytes, |r| {
         read_result(r, |r| {
-            r.list(|r| read_result(r, |r| r.option(read_snapshot)))
+            r.list(|r| read_result(r, |r| r.option(|r| read_snapshot(r, has_pages))))
         })
     })
 }
@@ -134,12 +158,22 @@ fn read_result<'a, T>(
     })
 }
 
-fn write_snapshot(w: &mut Writer, snapshot: &ShareSnapshot) {
+fn write_snapshot(w: &mut Writer, snapshot: &ShareSnapshot, has_pages: bool) {
     w.i32(snapshot.owner.leader_epoch);
     w.i32(snapshot.owner.state_epoch);
     w.i64(snapshot.owner.created_at.as_millis());
     w.i32(snapshot.sequence);
     w.i64(snapshot.start.get());
+    if has_pages {
+        w.sized(|w| {
+            w.bytes
+                .extend_from_slice(&StoredRange::pack(&snapshot.ranges))
+        });
+        return w.list(snapshot.failed.iter(), |w, page| {
+            w.i64(page.name());
+            w.sized(|w| w.bytes.extend_from_slice(page.bytes()));
+        });
+    }
     w.list(snapshot.ranges.iter(), |w, range| {
         w.i64(range.first);
         w.i64(range.last);
@@ -148,8 +182,8 @@ fn write_snapshot(w: &mut Writer, snapshot: &ShareSnapshot) {
     });
 }
 
-fn read_snapshot(r: &mut Reader<'_>) -> Result<ShareSnapshot, DecodeError> {
-    Ok(ShareSnapshot {
+fn read_snapshot(r: &mut Reader<'_>, has_pages: bool) -> Result<ShareSnapshot, DecodeError> {
+    let mut snapshot = ShareSnapshot {
         owner: ShareOwner {
             leader_epoch: r.i32()?,
             state_epoch: r.i32()?,
@@ -157,15 +191,27 @@ fn read_snapshot(r: &mut Reader<'_>) -> Result<ShareSnapshot, DecodeError> {
         },
         sequence: r.i32()?,
         start: Offset::new(r.i64()?),
-        ranges: r.list(|r| {
+        ranges: Vec::new(),
+        failed: Vec::new(),
+    };
+    if has_pages {
+        let invalid = || DecodeError::Invalid {
+            what: "offset ranges",
+        };
+        snapshot.ranges = StoredRange::unpack(r.sized()?.rest()).ok_or_else(invalid)?;
+        snapshot.failed =
+            r.list(|r| FailedPage::parse(r.i64()?, r.sized()?.rest()).ok_or_else(invalid))?;
+    } else {
+        snapshot.ranges = r.list(|r| {
             Ok(StoredRange {
                 first: r.i64()?,
                 last: r.i64()?,
                 state: StoredState::from_code(r.u8()?.cast_signed()),
                 count: r.i16()?,
             })
-        })?,
-    })
+        })?;
+    }
+    Ok(snapshot)
 }
 
 #[cfg(test)]
@@ -179,7 +225,7 @@ mod tests {
         \0\0\0\x01\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x07\x02\0\x08";
 
     #[test]
-    fn stored_messages_of_version_0_are_read() {
+    fn stored_messages_are_read() {
         let topic = TopicId::new(Uuid::from_bytes([b'a'; 16]));
         let partition = PartitionId::new(2);
         let snapshot = ShareSnapshot {
@@ -196,6 +242,7 @@ mod tests {
                 state: StoredState::Acknowledged,
                 count: 8,
             }],
+            failed: Vec::new(),
         };
         let load = ShareOperation::Load {
             leader_epoch: LeaderEpoch::new(9),
@@ -215,8 +262,28 @@ mod tests {
             SNAPSHOT,
         ]
         .concat();
-        assert_eq!(encode_operations("g", &operations), request);
+        assert_eq!(encode_operations("g", &operations, false), request);
         assert_eq!(decode_operations(&request), Ok(("g".into(), operations)));
+
+        let failed = vec![FailedPage::parse(1, b"\x02\x02\x12\x06").unwrap()];
+        let with_pages = ShareSnapshot {
+            failed,
+            ..snapshot.clone()
+        };
+        let stored = [
+            &SNAPSHOT[..28],
+            b"\0\0\0\x04\x0c\x02\x84\x01\0\0\0\x01\0\0\0\0\0\0\0\x01\0\0\0\x04\x02\x02\x12\x06",
+        ]
+        .concat();
+        let operations = vec![(topic, partition, ShareOperation::Write(with_pages.clone()))];
+        let request = [b"\x01\0\0\0\x01g\0\0\0\x01", KEY, b"\x01", &stored].concat();
+        assert_eq!(encode_operations("g", &operations, true), request);
+        assert_eq!(decode_operations(&request), Ok(("g".into(), operations)));
+        let response = [&b"\x01\0\0\0\0\0\x01\0\0\x01"[..], &stored].concat();
+        assert_eq!(
+            decode_results(&response),
+            Ok(Ok(vec![Ok(Some(with_pages))]))
+        );
 
         let results = Ok(vec![
             Ok(None),

@@ -17,7 +17,6 @@ use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage};
 use chronik_findings::blocking_keys::{BlockedPartition, BlockingKeys};
 use chronik_findings::clients::Identity;
 use chronik_findings::deleted_topics::{DeletedTopic, DeletedTopics};
-use chronik_findings::discards::{Discards, Outcomes};
 use chronik_findings::faults::{Fault, Faults, Suspicion};
 use chronik_findings::text::cut;
 use chronik_findings::{Finding, Now, Subject};
@@ -48,7 +47,6 @@ struct Shared {
     interval_ms: i64,
     table: Mutex<Table>,
     faults: Mutex<Faults>,
-    discards: Mutex<Discards>,
     blocking_keys: Mutex<BlockingKeys>,
     deleted_topics: Mutex<DeletedTopics>,
 }
@@ -110,7 +108,6 @@ impl Clients {
             interval_ms,
             table: Mutex::new(table),
             faults: Mutex::default(),
-            discards: Mutex::default(),
             blocking_keys: Mutex::default(),
             deleted_topics: Mutex::default(),
         }))
@@ -255,14 +252,6 @@ impl Clients {
         );
     }
 
-    /// Records how deliveries of a share group have ended.
-    pub(crate) fn note_outcomes(&self, group: &str, topic: &str, outcomes: Outcomes) {
-        self.0
-            .discards
-            .lock()
-            .record(self.now(), group, topic, outcomes);
-    }
-
     /// Records that one key stops a partition of a share group.
     pub(crate) fn note_blocking_key(&self, group: &str, blocked: BlockedPartition) {
         self.0
@@ -273,7 +262,6 @@ impl Clients {
 
     pub(crate) fn findings(&self) -> (Vec<Finding>, Vec<Suspicion>) {
         let (mut findings, suspicions) = self.0.faults.lock().evaluate(self.now());
-        findings.extend(self.0.discards.lock().findings(self.now()));
         findings.extend(self.0.blocking_keys.lock().findings(self.now()));
         (findings, suspicions)
     }

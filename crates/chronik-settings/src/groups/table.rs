@@ -53,7 +53,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Time without a heartbeat after which a member of a consumer group is removed, in milliseconds."),
     int("group.share.assignment.interval.ms", "1000", 0, MAX,
         "Minimum time between assignments of a share group, in milliseconds."),
-    int("group.share.delivery.count.limit", "5", 2, 10,
+    int("group.share.delivery.count.limit", "10", 2, 10,
         "Maximum number of delivery attempts for a record."),
     int("group.share.heartbeat.interval.ms", "5000", 1, MAX,
         "Heartbeat interval of the members of share groups, in milliseconds."),

@@ -6,6 +6,7 @@
 
 mod classic;
 mod deliveries;
+mod failed_jobs;
 mod member;
 mod owners;
 mod protocol;
@@ -133,7 +134,7 @@ impl GroupClients {
                 configs: configs.collect(),
             }
         };
-        let backoff = ["off", "fixed", "exponential"][rng.below(3) as usize];
+        let backoff = ["off", "fixed", "exponential_after_first"][rng.below(3) as usize];
         let share = [
             ("share.auto.offset.reset", "earliest"),
             ("share.release.backoff.mode", backoff),
@@ -173,8 +174,11 @@ impl GroupClients {
             members.spawn(member);
         }
         members.spawn(self.clone().poll_start_offsets());
+        let operator = tokio::spawn(self.clone().change_failed_jobs());
         self.clients.clone().writer(1, true).await;
+        operator.await?;
         self.check_completion().await;
+        self.check_failed_jobs().await;
         let late_members = checks.join_all().await;
         self.observed().is_checked = true;
         members.join_all().await;

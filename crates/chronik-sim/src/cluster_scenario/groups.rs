@@ -5,7 +5,7 @@
 //! form ─► clients at work, fault after fault ─► all faults end ─► the groups settle ─► replicas are compared
 //! ```
 //! Checked: a partition has one owner and a stable group owns all partitions (I10), the share group neither repeats
-//! nor skips a record (I16) and finishes all records (I12), and the replicas are equal (I2).
+//! nor skips a record (I16) and finishes all records (I12), loses no failed job (I28), and the replicas are equal (I2).
 //! Out of scope: cluster operations, and faults that destroy data.
 
 use std::sync::atomic::Ordering;

@@ -3,9 +3,9 @@
 //!
 //! The acceptance must have been sent by then, and no later fetch may return the accepted record. A record without any
 //! acceptance is not reported here, because a history that is still being written may not have it yet. Its group
-//! stalls instead.
+//! stalls instead. A rejected record is exempt, because its retry comes after later records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Anomaly;
 use crate::history::{Entry, Operation, TopicPartition};
@@ -20,8 +20,12 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
     let mut by_key: BTreeMap<(&str, &TopicPartition, u64), BTreeMap<u64, Acquisitions>> =
         BTreeMap::new();
     let mut accepted_in: BTreeMap<(&str, &TopicPartition, u64), usize> = BTreeMap::new();
+    let mut rejected = BTreeSet::new();
     for (index, entry) in entries.iter().enumerate() {
         match &entry.operation {
+            Operation::Reject { group, at, offset } => {
+                rejected.insert((group.as_str(), at, *offset));
+            }
             Operation::Accept { group, at, offsets } => {
                 for offset in offsets {
                     let first = accepted_in.entry((group, at, *offset)).or_insert(index);
@@ -50,7 +54,8 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
             _ => {}
         }
     }
-    for ((group, at, _), records) in &by_key {
+    for ((group, at, _), records) in &mut by_key {
+        records.retain(|offset, _| !rejected.contains(&(*group, *at, *offset)));
         for ((&earlier, before), (&offset, next)) in records.iter().zip(records.iter().skip(1)) {
             let acquired = next.returned_first;
             let is_late =

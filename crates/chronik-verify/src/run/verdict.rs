@@ -316,6 +316,9 @@ impl fmt::Display for Evidence {
             Operation::Accept { at, offsets, .. } => {
                 write!(f, "accepted offsets {offsets:?} of {at}: {outcome}")
             }
+            Operation::Reject { at, offset, .. } => {
+                write!(f, "rejected offset {offset} of {at}: {outcome}")
+            }
             other @ (Operation::LogEnd { .. }
             | Operation::Transform { .. }
             | Operation::CommitTxnOffset { .. }

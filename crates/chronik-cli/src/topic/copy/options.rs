@@ -41,12 +41,13 @@ pub(in crate::topic) fn command() -> Command {
     with_registry_options(command)
 }
 
-fn copying() -> [Arg; 10] {
+fn copying() -> [Arg; 11] {
     [
         flag(
             "redrive",
-            "Send each dead letter of a share group, Kafka Connect or Spring back to the topic that its headers name",
+            "Send each dead letter back to the topic that its headers name; for a share group, prefer `group retry`",
         ),
+        flag("skip-superseded", "Leave out the letters whose key has changed since in a compacted topic").requires("redrive"),
         option("redrive-to", "TOPIC,...", "The topics that dead letters may return to; needed in a cluster with ACLs")
             .action(clap::ArgAction::Append)
             .value_delimiter(',')
@@ -162,6 +163,7 @@ pub(super) fn copy_options(args: &ArgMatches) -> CopyOptions {
     let route = match text("TARGET") {
         Some(topic) => Route::Topic(topic.to_owned()),
         None => Route::Redrive {
+            skips_superseded: args.get_flag("skip-superseded"),
             topics: None,
             returns_max: args
                 .get_one("max-redrives")

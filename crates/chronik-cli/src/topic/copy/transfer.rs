@@ -1,11 +1,13 @@
 //! The loop of a copy: it reads, selects and sends the records, shows the progress and commits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::{Client, FetchedRecord, Fetcher, FetcherOptions, Producer};
 use chronik_copy::{Copier, Prepared, Skip};
 use chronik_io::Clock;
+use chronik_types::words::counted;
 use chronik_types::{IsolationLevel, Offset, PartitionId};
 use clap::ArgMatches;
 use tokio::time::{Instant, sleep};
@@ -18,7 +20,7 @@ use super::report::{Report, Skipped};
 use super::sender::{Origin, Sender};
 use crate::consume::last;
 use crate::consume::selection::Selection;
-use crate::output::{printable, size};
+use crate::output::{note, printable, size};
 use crate::progress::ProgressLine;
 use crate::signals::Signals;
 use crate::{Failure, Outcome, cluster, failure};
@@ -82,7 +84,7 @@ impl Transfer {
 
     pub(super) async fn run(mut self, args: &ArgMatches, target: Client) -> Outcome {
         let newest = self.newest(args).await?;
-        self.check(newest.as_deref())
+        self.check(newest.as_deref(), args.get_flag("redrive"))
             .await
             .map_err(|cause| failure(format!("nothing was copied: {}", cause.message)))?;
         // This fails before anything is written if the group has members, or the user may not commit to it.
@@ -146,8 +148,9 @@ impl Transfer {
         Ok(Some(newest.map_err(cluster::explain)?.into()))
     }
 
-    /// Checks the first records of every partition. Most reasons to stop show there, before a part is copied.
-    async fn check(&mut self, newest: Option<&[FetchedRecord]>) -> Outcome {
+    /// Checks the first records of every partition. Most reasons to stop show there, before a part is copied. A
+    /// redrive checks all letters, because each names its own target, and then lists the targets.
+    async fn check(&mut self, newest: Option<&[FetchedRecord]>, is_redrive: bool) -> Outcome {
         if self.copier.needs_merge()
             && self.ranges.offsets.len() > MERGED_PARTITIONS_MAX
             && !self.is_forced
@@ -158,37 +161,52 @@ impl Transfer {
                 self.ranges.topic
             )));
         }
-        let mut skips = BTreeSet::new();
+        let mut routes = BTreeMap::<_, usize>::new();
         for record in newest.into_iter().flatten() {
-            skips.insert(self.check_record(record).await?);
+            *routes.entry(self.check_record(record).await?).or_default() += 1;
         }
-        let options = FetcherOptions {
-            partition_max_bytes: CHECK_FETCH_BYTES,
-            ..fetcher_options()
+        let (offsets, options) = match newest {
+            None if is_redrive => (i64::MAX, fetcher_options()),
+            _ => (
+                if newest.is_some() { 0 } else { CHECKED_OFFSETS },
+                FetcherOptions {
+                    partition_max_bytes: CHECK_FETCH_BYTES,
+                    ..fetcher_options()
+                },
+            ),
         };
-        let ranges = self
-            .ranges
-            .first(if newest.is_some() { 0 } else { CHECKED_OFFSETS });
+        let ranges = self.ranges.first(offsets);
         let mut fetcher = Fetcher::open(self.source.clone(), &ranges, options)
             .await
             .map_err(cluster::explain)?;
         while let Some(record) = fetcher.next().await.map_err(cluster::explain)? {
             let (record, decodings) = self.selection.decode(record).await;
             if self.selection.is_match(&record, &decodings) {
-                skips.insert(self.check_record(&record).await?);
+                *routes.entry(self.check_record(&record).await?).or_default() += 1;
             }
         }
-        if skips == BTreeSet::from([Some(Skip::NoOrigin)]) && !self.is_forced {
+        if routes.keys().eq([&Err(Skip::NoOrigin)]) && !self.is_forced {
             return Err(failure(format!(
-                "the first records of {} lack the headers of a dead letter. Name a target topic instead of --redrive, \
+                "the records of {} lack the headers of a dead letter. Name a target topic instead of --redrive, \
                  or pass --force to skip such records",
                 self.ranges.topic
             )));
         }
-        Ok(())
+        for (route, letters) in routes.into_iter().filter(|_| is_redrive) {
+            if let Ok(topic) = route {
+                note(&format!(
+                    "{} for the topic {topic}",
+                    counted(letters, "letter")
+                ));
+            }
+        }
+        self.copier.find_superseded().await.map_err(explain)
     }
 
-    async fn check_record(&mut self, record: &FetchedRecord) -> Result<Option<Skip>, Failure> {
+    async fn check_record(
+        &mut self,
+        record: &FetchedRecord,
+    ) -> Result<Result<Arc<str>, Skip>, Failure> {
         let checked = self.copier.check(record, Clock::real().wall()).await;
         let name = || self.name((record.partition, record.offset));
         checked.map_err(|error| failure(format!("{}: {}", name(), explain(error).message)))

@@ -93,6 +93,17 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
         .filter(|found| request.uncommitted || found.is_committed());
     let records: Vec<_> = wanted.filter_map(|found| found.record()).collect();
     let uncommitted = found.len() - records.len();
+    if request.redrive {
+        for record in &records {
+            // The preparation below reports the same error for this letter.
+            let _ = copier.check(record, call.clock.wall()).await;
+        }
+        let found = tokio::time::timeout(RESPONSE_TIMEOUT / 2, copier.find_superseded()).await;
+        let too_large = "the compacted topic is too large to check here for newer values; use `chronik topic copy --redrive`";
+        found
+            .map_err(|_| ApiError::invalid(too_large))?
+            .map_err(api_error)?;
+    }
     let mut letters = BTreeMap::<Skip, usize>::new();
     let mut copies = Vec::new();
     let mut failed = Vec::new();
@@ -191,6 +202,7 @@ async fn open(call: &Call, request: &Request) -> Result<Copier, ApiError> {
             Route::Topic(target.clone())
         }
         (None, true) => Route::Redrive {
+            skips_superseded: true,
             topics: match &request.redrive_to {
                 None if !request.dry_run => {
                     chronik_access::redrive_default(&call.cluster.client).await?

@@ -13,6 +13,7 @@ import { PARTITION } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Time } from "../ui/time";
 import { Causes } from "./group/causes";
+import { Jobs } from "./group/jobs";
 import { OffsetsUndo, ResetOffsets } from "./group/reset";
 import { type Sample, sampled, withHistory } from "./group/samples";
 import { ShareDetails } from "./group/share";
@@ -44,6 +45,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
     location.hash = href(["groups"]);
     return `Deleted group ${name}`;
   };
+  const failed = sum(group?.partitions ?? [], (row) => row.failed_jobs);
   const kind = group && (KINDS[group.type] ?? group.protocol_type);
   const about = group && [kind, group.protocol, `coordinated by node ${group.coordinator}`].filter(Boolean).join(" · ");
   return (
@@ -75,7 +77,11 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
                   ? "Its start offsets and delivery state are deleted. It will start where share.auto.offset.reset says."
                   : "Its committed offsets are deleted. Its consumers will start where their auto.offset.reset says."}
               </p>
-              <OffsetsUndo />
+              {failed > 0 ? (
+                <p>This discards {counted(failed, "failed job")}, and cannot be undone.</p>
+              ) : (
+                <OffsetsUndo />
+              )}
             </Action>
             <ResetOffsets group={group} refusal={refusal} onReset={query.reload} />
           </>
@@ -95,6 +101,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
                 empty={<Empty title="No offsets and no assignments" />}
               />
             </Section>
+            {group.type === "share" && <Jobs group={group} />}
             {group.members.length > 0 && (
               <Section title="Members">
                 <Table id="members" rows={group.members} columns={memberColumns(group)} empty={null} />
@@ -167,6 +174,7 @@ function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
   const client = (id: string): string => clients.get(id) ?? id;
   const isShared = group.type === "share";
   const lost: Column<Group["partitions"][number]> = { label: "Lost", kind: "number", value: (row) => row.lost };
+  const failed: typeof lost = { label: "Failed jobs", kind: "number", value: (row) => row.failed_jobs };
   return [
     PARTITION,
     {
@@ -205,6 +213,7 @@ function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
         ),
     },
     ...(group.partitions.some((row) => row.lost > 0) ? [lost] : []),
+    ...(group.partitions.some((row) => row.failed_jobs > 0) ? [failed] : []),
     { label: "Lag in time", kind: "number", value: (row) => row.lag_ms, cell: (row) => duration(row.lag_ms) },
   ];
 }

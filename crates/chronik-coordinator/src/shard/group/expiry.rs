@@ -50,7 +50,7 @@ impl Group {
         if let GroupKind::Share(group) = &self.kind
             && group.has_state()
         {
-            let mut expired = group.expired(shared, now).into_iter().take(TOMBSTONES_MAX);
+            let mut expired = group.expired(shared, now, TOMBSTONES_MAX).into_iter();
             let has_some = expired
                 .next()
                 .is_some_and(|first| shared.record_if_it_fits(first));

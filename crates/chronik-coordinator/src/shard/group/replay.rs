@@ -14,7 +14,7 @@ use crate::assignor::Partition;
 use crate::classic::ClassicGroup;
 use crate::consumer::{self, ConsumerGroup};
 use crate::group::shared::Shared;
-use crate::share::{ShareGroup, Stored};
+use crate::share::{Part, ShareGroup, Stored};
 use crate::streams::{self, StreamsGroup};
 
 impl Group {
@@ -52,6 +52,21 @@ impl Group {
         }
         if let GroupKind::Share(group) = &mut self.kind {
             group.replay(shared, partition, value);
+            self.convert_if_deleted(shared);
+        }
+    }
+
+    pub(crate) fn apply_share_part(
+        &mut self,
+        shared: &mut Shared,
+        partition: Partition,
+        part: Part,
+    ) {
+        if !part.is_tombstone() {
+            self.convert(shared, Some(GroupProtocol::Share));
+        }
+        if let GroupKind::Share(group) = &mut self.kind {
+            group.replay_part(shared, partition, part);
             self.convert_if_deleted(shared);
         }
     }

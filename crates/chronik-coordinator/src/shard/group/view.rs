@@ -105,8 +105,15 @@ impl Group {
         };
         let offsets = self.positions(shared).take(offsets_max);
         let offsets = offsets.map(|(topic, index, offset)| (topic.to_owned(), index, offset));
+        let mut share_offsets = match &self.kind {
+            GroupKind::Share(group) => group.offsets(shared),
+            _ => Vec::new(),
+        };
+        share_offsets.retain(|offset| shared.cluster.topic_name(offset.topic).is_some());
+        share_offsets.truncate(offsets_max);
         GroupView {
             offsets: offsets.collect(),
+            share_offsets,
             offsets_left_out: count.saturating_sub(offsets_max),
             events: self.events().iter().cloned().collect(),
             ..view
@@ -156,6 +163,7 @@ impl Group {
             members: members.collect(),
             pending_members: 0,
             offsets: Vec::new(),
+            share_offsets: Vec::new(),
             offsets_left_out: 0,
             events: Vec::new(),
         }

@@ -1,9 +1,11 @@
 //! Acknowledgements. All acknowledgements that one request has for one partition are applied atomically.
 
+use std::ops::Range;
+
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, Instant};
 
-use super::{DeadLetterCause, Delivery, DeliverySettings, State};
+use super::{Delivery, DeliverySettings, State};
 use crate::group::refusal::Refusal;
 
 const GAP: i8 = 0;
@@ -47,7 +49,7 @@ impl Acknowledgement {
 }
 
 impl Delivery {
-    /// Applies validated acknowledgements. Offsets before the start offset are ignored.
+    /// Applies validated acknowledgements. Finished offsets before the start offset are ignored, as in Kafka.
     pub fn acknowledge(
         &mut self,
         member: &Str,
@@ -55,8 +57,7 @@ impl Delivery {
         now: Instant,
         settings: &DeliverySettings,
     ) -> Result<(), Refusal> {
-        let current = all.iter().filter(|batch| batch.last >= self.start);
-        for acknowledgement in current {
+        for acknowledgement in all {
             self.check(member, acknowledgement, settings)?;
         }
         for Acknowledgement { first, last, types } in all {
@@ -68,30 +69,20 @@ impl Delivery {
                 } else {
                     at + length
                 };
-                let mut finished = 0;
-                let mut first = at.max(self.start);
                 for run in self.runs_in(at..end) {
                     match same[0] {
-                        GAP => run.state = State::Archived,
-                        ACCEPT => run.state = State::Acknowledged,
+                        GAP | ACCEPT => run.state = State::Finished,
                         RELEASE => run.release(now, settings),
-                        REJECT => run.give_up(DeadLetterCause::Rejected, settings),
+                        REJECT => run.state = State::Failed { is_rejected: true },
                         _ => {
                             let member = member.clone();
                             let until = now + settings.lock_duration;
                             run.state = State::Acquired { member, until };
                         }
                     }
-                    if run.is_finished() {
-                        finished += run.end - first;
-                    }
-                    first = run.end;
                 }
-                match same[0] {
-                    ACCEPT => self.finished.accepted += finished,
-                    RELEASE => self.finished.exhausted += finished,
-                    REJECT => self.finished.rejected += finished,
-                    _ => {}
+                if matches!(same[0], GAP | ACCEPT) {
+                    self.forget_failures(at..end);
                 }
                 self.changes += u64::from(same[0] != RENEW);
                 at = end;
@@ -108,30 +99,38 @@ impl Delivery {
         settings: &DeliverySettings,
     ) -> Result<(), Refusal> {
         let invalid_state = |message| Err(Refusal::new(ErrorCode::InvalidRecordState, message));
-        if self.runs.is_empty() {
+        let not_acquired =
+            || invalid_state("The records are not acquired; their lock may have timed out.");
+        if self.runs.is_empty() && *last >= self.start {
             return invalid_state("The records are not acquired.");
         }
-        if *last >= self.end() {
+        if *last >= self.end {
             let message = "The last offset in the request is past the acquired records.";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         if !settings.may_renew && types.contains(&RENEW) {
             return invalid_state("Renewing acquisition locks is not enabled for the group.");
         }
-        let runs = self.runs.range(..=*last).rev().map(|(_, run)| run);
-        for run in runs.take_while(|run| run.end > *first) {
+        let is_ignored = |offsets: Range<i64>| {
+            offsets.is_empty()
+                || offsets.end <= self.start && self.failed.ranges(offsets).next().is_none()
+        };
+        let mut at = *first;
+        for (offsets, run) in self.overlapping(*first..last + 1) {
             match &run.state {
-                _ if run.is_acquired_by(member) => {}
-                State::Acquired { .. } => {
+                _ if run.is_acquired_by(member) && is_ignored(at..offsets.start) => {
+                    at = offsets.end
+                }
+                State::Acquired { .. } if !run.is_acquired_by(member) => {
                     return invalid_state("Another member holds the records.");
                 }
-                _ => {
-                    return invalid_state(
-                        "The records are not acquired; their lock may have timed out.",
-                    );
-                }
+                _ => return not_acquired(),
             }
         }
-        Ok(())
+        if is_ignored(at..last + 1) {
+            Ok(())
+        } else {
+            not_acquired()
+        }
     }
 }

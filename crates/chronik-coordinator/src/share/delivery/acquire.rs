@@ -11,14 +11,25 @@ use super::{Delivery, DeliverySettings, State};
 /// a snapshot.
 const OVERSHOOT_MAX: i64 = 10_000;
 
-/// The offsets of one batch of the log.
+/// The offsets of one batch of the log, or of a part of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BatchSpan {
-    /// The range from the batch's base offset to its next offset.
+    /// The offsets.
     pub offsets: Range<i64>,
-    /// Whether members receive the batch. False for a control batch, an empty batch and, with `read_committed`, a batch
-    /// of an aborted transaction.
-    pub is_delivered: bool,
+    /// What they hold.
+    pub content: SpanContent,
+}
+
+/// What the offsets of a [`BatchSpan`] hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SpanContent {
+    /// Each has a record to deliver.
+    Records,
+    /// None has: they belong to a control batch or, with `read_committed`, to an aborted transaction, or compaction has
+    /// removed their records.
+    Nothing,
+    /// They were not examined.
+    Unread,
 }
 
 /// How many records a member requests.
@@ -37,7 +48,7 @@ pub struct Demand {
     pub limit: AcquireLimit,
     /// The number of fetches that wait for this partition, including this one.
     pub fetches: usize,
-    /// With key order, the most offsets that one read may span in order to collect scattered records.
+    /// The most offsets that one read may span in order to collect scattered records.
     pub offsets_max: i64,
     /// With key order, when the fetch may read keys.
     pub key_reads: KeyReads,
@@ -55,7 +66,7 @@ pub enum KeyReads {
 }
 
 /// The next read from the log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedRead {
     /// The first offset.
     pub from: Offset,
@@ -63,6 +74,48 @@ pub struct PlannedRead {
     pub offsets: i64,
     /// The limit for [`Delivery::acquire`], or `None` if the read is for [`Delivery::index_keys`].
     pub limit: Option<AcquireLimit>,
+    /// The offsets that the read is for, in ascending order. The last range may be open-ended.
+    pub wanted: Vec<Range<i64>>,
+    /// The number of records after which the read can stop.
+    pub records: i64,
+}
+
+impl PlannedRead {
+    /// Plans a read of the first `records` of the ascending `candidates`, as far as they lie within `offsets_max`.
+    pub(super) fn of(
+        candidates: impl Iterator<Item = Range<i64>>,
+        (records, offsets_max): (i64, i64),
+        log_end: i64,
+        limit: Option<AcquireLimit>,
+    ) -> Option<Self> {
+        let mut candidates = candidates
+            .take_while(|offsets| offsets.start < log_end)
+            .peekable();
+        let from = candidates.peek()?.start;
+        let (mut wanted, mut end, mut left) = (Vec::<Range<i64>>::new(), from, records);
+        for offsets in candidates {
+            if left <= 0 || offsets.start > end && offsets.start - from >= offsets_max {
+                break;
+            }
+            let length = offsets
+                .end
+                .min(log_end)
+                .saturating_sub(offsets.start)
+                .min(left);
+            (end, left) = (offsets.start + length, left - length);
+            match wanted.last_mut() {
+                Some(last) if last.end == offsets.start => last.end = offsets.end,
+                _ => wanted.push(offsets),
+            }
+        }
+        Some(Self {
+            from: Offset::new(from),
+            offsets: end - from,
+            limit,
+            wanted,
+            records,
+        })
+    }
 }
 
 /// Consecutive offsets that a member has acquired.
@@ -87,6 +140,8 @@ struct Acquisition<'a> {
     member: &'a Str,
     until: Instant,
     left: AcquireLimit,
+    /// The number of records that the window has room for.
+    room: i64,
     acquired: Vec<Acquired>,
 }
 
@@ -96,10 +151,19 @@ impl Delivery {
         if self.has_key_order() {
             return self.next_offset_in_key_order(settings).map(Offset::new);
         }
-        let mut runs = self.runs.iter();
-        let available = runs.find(|(_, run)| run.state == State::Available);
-        let end = (self.end().saturating_sub(self.start) < settings.locks_max).then(|| self.end());
-        available.map(|(first, _)| *first).or(end).map(Offset::new)
+        self.available(settings)
+            .next()
+            .map(|offsets| Offset::new(offsets.start))
+    }
+
+    /// The available records, followed by all offsets beyond the window unless it is full.
+    fn available(&self, settings: &DeliverySettings) -> impl Iterator<Item = Range<i64>> {
+        let runs = self
+            .runs
+            .iter()
+            .filter(|(_, run)| run.state == State::Available);
+        let beyond = (!self.is_full(settings)).then_some(self.end..i64::MAX);
+        runs.map(|(first, run)| *first..run.end).chain(beyond)
     }
 
     /// Returns what a fetch should read next from a log that ends at `log_end`.
@@ -112,11 +176,16 @@ impl Delivery {
         if self.has_key_order() {
             return self.plan_read_in_key_order(log_end.get(), demand, settings);
         }
-        Some(PlannedRead {
-            from: self.next_offset(settings).filter(|from| *from < log_end)?,
-            offsets: demand.limit.records.min(settings.locks_max),
-            limit: Some(demand.limit),
-        })
+        let limits = (
+            demand.limit.records.min(settings.locks_max),
+            demand.offsets_max,
+        );
+        PlannedRead::of(
+            self.available(settings),
+            limits,
+            log_end.get(),
+            Some(demand.limit),
+        )
     }
 
     /// Acquires the available records of `batches`, which were read starting at `from`, an earlier result of
@@ -131,40 +200,38 @@ impl Delivery {
     ) -> Vec<Acquired> {
         // Acquire nothing if `from` is past the end of the window, which can happen if the state was reloaded during
         // the read.
-        if limit.records <= 0 || from.get() > self.end() {
+        if limit.records <= 0 || from.get() > self.end {
             return Vec::new();
         }
         let mut acquisition = Acquisition {
             member,
             until: now + settings.lock_duration,
             left: limit,
+            room: settings.locks_max - self.unfinished,
             acquired: Vec::new(),
         };
         let mut at = from.get();
-        for BatchSpan {
-            offsets,
-            is_delivered,
-        } in batches
-        {
-            let first = if *is_delivered {
-                offsets.start
-            } else {
+        for BatchSpan { offsets, content } in batches {
+            let first = if *content == SpanContent::Nothing {
                 offsets.end
+            } else {
+                offsets.start
             };
             self.skip(at..first);
             at = at.max(first);
-            if at >= offsets.end {
-                continue;
-            }
-            self.advance_start();
-            if self.has_key_order() {
-                self.take_unblocked(at..offsets.end, &mut acquisition, settings);
-            } else {
-                self.extend_within_limit(offsets.end, limit, settings);
-                self.take(at..offsets.end, &mut acquisition, settings);
+            match content {
+                _ if at >= offsets.end => continue,
+                SpanContent::Unread => {}
+                _ if self.has_key_order() => {
+                    self.take_unblocked(at..offsets.end, &mut acquisition, settings)
+                }
+                _ => {
+                    self.extend_within_limit(offsets.end, &mut acquisition);
+                    self.take(at..offsets.end, &mut acquisition, settings);
+                }
             }
             at = offsets.end;
-            if acquisition.left.records <= 0 || at > self.end() {
+            if acquisition.left.records <= 0 || at > self.end {
                 break;
             }
         }
@@ -173,17 +240,18 @@ impl Delivery {
     }
 
     /// Lengthens the window to the end of a batch, as far as the record lock limit allows.
-    fn extend_within_limit(
-        &mut self,
-        batch_end: i64,
-        limit: AcquireLimit,
-        settings: &DeliverySettings,
-    ) {
-        let full = self.start.saturating_add(settings.locks_max);
-        if self.end() < full {
-            let overshoot = if limit.is_exact { 0 } else { OVERSHOOT_MAX };
-            let end = batch_end.min(full.saturating_add(overshoot));
-            self.extend(end, 0, State::Available);
+    fn extend_within_limit(&mut self, batch_end: i64, acquisition: &mut Acquisition<'_>) {
+        if acquisition.room > 0 && batch_end > self.end {
+            let overshoot = if acquisition.left.is_exact {
+                0
+            } else {
+                OVERSHOOT_MAX
+            };
+            let added = batch_end
+                .saturating_sub(self.end)
+                .min(acquisition.room + overshoot);
+            self.extend(self.end + added, 0, State::Available);
+            acquisition.room -= added;
         }
     }
 

@@ -4,7 +4,6 @@
 //! order of both.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
 
 type KeyHash = u64;
@@ -14,23 +13,13 @@ type KeyHash = u64;
 pub struct RecordKey {
     /// The record's offset.
     pub offset: i64,
-    /// `None` for a record without a key.
-    hash: Option<KeyHash>,
+    /// A hash of the key, or `None` for a record without a key.
+    pub hash: Option<KeyHash>,
 }
 
 impl RecordKey {
     /// An estimate of the memory that the index uses for one record.
     pub const BYTES: usize = 96;
-
-    /// Hashes the key.
-    pub fn new(offset: i64, key: Option<&[u8]>) -> Self {
-        let hash = key.map(|key| {
-            let mut hasher = DefaultHasher::new();
-            hasher.write(key);
-            hasher.finish()
-        });
-        Self { offset, hash }
-    }
 }
 
 /// The key with the most unfinished records.
@@ -44,12 +33,13 @@ pub struct BlockingKey {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct KeyIndex {
-    /// Invariant: the index has exactly the unfinished offsets below this one.
-    pub(super) end: i64,
+    /// Invariant: the index has only unfinished offsets, and all of those below this one.
+    pub(super) complete_below: i64,
     records: BTreeMap<i64, Option<KeyHash>>,
     /// The records that have a key, by key and then by offset.
     by_key: BTreeSet<(KeyHash, i64)>,
-    /// The records that wait for no other: the first of each key, and all without a key.
+    /// The records that wait for no other: one of each key, and all without a key. The one is the first, unless
+    /// an older job was retried when it already had its turn.
     pub(super) unblocked: BTreeSet<i64>,
 }
 
@@ -62,10 +52,22 @@ impl KeyIndex {
         self.records.keys().copied()
     }
 
-    /// Adds an unfinished record, which must come after all others.
+    pub(super) fn contains(&self, offset: i64) -> bool {
+        self.records.contains_key(&offset)
+    }
+
+    /// Keeps only the first `length` records.
+    pub(super) fn truncate(&mut self, length: usize) {
+        if let Some(&cut) = self.records.keys().nth(length) {
+            self.remove(cut..i64::MAX);
+            self.complete_below = self.complete_below.min(cut);
+        }
+    }
+
+    /// Adds the first unfinished record that is not in the index.
     pub(super) fn push(&mut self, RecordKey { offset, hash }: RecordKey) {
         assert!(
-            offset >= self.end,
+            offset >= self.complete_below,
             "offset {offset} is indexed out of order"
         );
         if hash.and_then(|hash| self.first_of(hash)).is_none() {
@@ -73,17 +75,18 @@ impl KeyIndex {
         }
         self.records.insert(offset, hash);
         self.by_key.extend(hash.map(|hash| (hash, offset)));
-        self.end = offset + 1;
+        self.complete_below = offset + 1;
     }
 
     /// Removes finished records, and unblocks the next record of each of their keys.
     pub(super) fn remove(&mut self, offsets: Range<i64>) {
         while let Some((&offset, &hash)) = self.records.range(offsets.clone()).next() {
             self.records.remove(&offset);
-            self.unblocked.remove(&offset);
+            let had_turn = self.unblocked.remove(&offset);
             if let Some(hash) = hash {
                 self.by_key.remove(&(hash, offset));
-                self.unblocked.extend(self.first_of(hash));
+                self.unblocked
+                    .extend(self.first_of(hash).filter(|_| had_turn));
             }
         }
     }

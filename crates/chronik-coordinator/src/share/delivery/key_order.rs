@@ -7,8 +7,8 @@
 //! The index is not stored. A new leader, or one that sees the order turned on, reads the keys of the unfinished
 //! records again, from the first one on. A record is ready only once it is indexed, and so are all earlier ones then.
 //!
-//! The index has at most `share.partition.max.record.locks` records. Finished records do not count, so a key that is
-//! stuck stops the partition only once its own records fill the index.
+//! The index has at most `share.partition.max.record.locks` records, plus the retried jobs. A key that is stuck stops
+//! the partition only once its own records fill the index.
 //!
 //! Out of scope: a record that compaction or retention removes before it is indexed. Its key is unknown, so it holds up
 //! no other record.
@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use chronik_types::Offset;
-use chronik_variants::BrokenVariant;
 
 use super::{
     AcquireLimit, BlockingKey, Delivery, DeliverySettings, Demand, KeyIndex, KeyReads, PlannedRead,
@@ -29,12 +28,15 @@ use super::{
 const REFILL_DIVISOR: i64 = 8;
 
 impl Delivery {
-    /// Turns key order on or off, as the settings say. An index that is far above a lowered limit is built again.
+    /// Turns key order on or off, as the settings say. An index that is far above a lowered limit loses its last keys.
     pub fn configure(&mut self, settings: &DeliverySettings) {
-        let is_oversized = self.free_slots(settings) < -settings.locks_max / 4;
-        if settings.has_key_order != self.has_key_order() || is_oversized {
+        if settings.has_key_order != self.has_key_order() {
             self.keys = settings.has_key_order.then(KeyIndex::default);
-            self.normalize();
+        }
+        if self.free_slots(settings) < -settings.locks_max / 4
+            && let Some(keys) = &mut self.keys
+        {
+            keys.truncate(usize::try_from(settings.locks_max + self.retries).unwrap_or(0));
         }
     }
 
@@ -48,32 +50,37 @@ impl Delivery {
         self.keys.as_ref().map_or(0, KeyIndex::len)
     }
 
-    /// Adds the keys that a read of `offsets` has found, in ascending order, but at most `records_max`. Offsets without
-    /// an entry in `records` have nothing to deliver.
-    pub fn index_keys(&mut self, offsets: Range<i64>, records: &[RecordKey], records_max: i64) {
-        let mut at = self.first_unindexed();
-        // The index may have been dropped or replaced during the read.
-        if !self.has_key_order() || !offsets.contains(&at) {
-            return;
-        }
-        let mut end = offsets.end;
-        let mut added = 0;
-        for record in &records[records.partition_point(|record| record.offset < at)..] {
-            if added >= records_max {
-                end = record.offset;
+    /// Adds the keys that a read has found, as far as the index has room. The read has examined the ascending ranges of
+    /// `examined`: an offset in them without an entry in `records` has nothing to deliver.
+    pub fn index_keys(
+        &mut self,
+        examined: &[Range<i64>],
+        records: &[RecordKey],
+        settings: &DeliverySettings,
+    ) {
+        while self.has_key_order() {
+            let at = self.first_unindexed();
+            if let Some(keys) = &mut self.keys {
+                keys.complete_below = at;
+            }
+            let range = examined.get(examined.partition_point(|range| range.end <= at));
+            let Some(range) =
+                range.filter(|range| range.start <= at && self.free_slots(settings) > 0)
+            else {
                 break;
-            }
-            self.skip_missing(at..record.offset);
-            at = record.offset + 1;
-            self.extend(at, 0, State::Available);
-            if self.unfinished(record.offset..at).next().is_some()
-                && let Some(keys) = &mut self.keys
-            {
-                keys.push(*record);
-                added += 1;
+            };
+            match records.get(records.partition_point(|record| record.offset < at)) {
+                Some(record) if record.offset == at => {
+                    self.extend(at + 1, 0, State::Available);
+                    if let Some(keys) = &mut self.keys {
+                        keys.push(*record);
+                    }
+                }
+                next => {
+                    self.skip_missing(at..next.map_or(range.end, |next| next.offset.min(range.end)))
+                }
             }
         }
-        self.skip_missing(at..end);
         self.normalize();
     }
 
@@ -110,11 +117,7 @@ impl Delivery {
         demand: Demand,
         settings: &DeliverySettings,
     ) -> Option<PlannedRead> {
-        let mut ready = self
-            .ready()
-            .take_while(|offset| *offset < log_end)
-            .peekable();
-        let first_ready = ready.peek().copied();
+        let first_ready = self.ready().next().filter(|offset| *offset < log_end);
         let unindexed = self.first_unindexed();
         let free = self.free_slots(settings);
         let wants_keys = match demand.key_reads {
@@ -123,26 +126,17 @@ impl Delivery {
             KeyReads::None => false,
         };
         if wants_keys && free > 0 && unindexed < log_end {
-            return Some(PlannedRead {
-                from: Offset::new(unindexed),
-                offsets: free.min(log_end - unindexed),
-                limit: None,
-            });
+            let in_window = self.unindexed().map(|offset| offset..offset + 1);
+            let candidates = in_window.chain(Some(self.end..i64::MAX));
+            return PlannedRead::of(candidates, (free, demand.offsets_max), log_end, None);
         }
-        let first = first_ready?;
         let records = demand.limit.records.min(self.fair_share(demand.fetches));
-        let wanted = ready.take(usize::try_from(records).unwrap_or(0));
-        let last = wanted
-            .take_while(|offset| offset - first < demand.offsets_max)
-            .last();
-        Some(PlannedRead {
-            from: Offset::new(first),
-            offsets: last.unwrap_or(first) + 1 - first,
-            limit: Some(AcquireLimit {
-                records,
-                is_exact: true,
-            }),
-        })
+        let limit = AcquireLimit {
+            records,
+            is_exact: true,
+        };
+        let ready = self.ready().map(|offset| offset..offset + 1);
+        PlannedRead::of(ready, (records, demand.offsets_max), log_end, Some(limit))
     }
 
     /// Divides the keys among the members that fetch or hold records. A client requests 500 records by default, so two
@@ -159,11 +153,10 @@ impl Delivery {
 
     /// The available records that wait for no other record, in ascending order.
     fn ready(&self) -> impl Iterator<Item = i64> {
-        let available = self
-            .runs
-            .iter()
-            .filter(|(_, run)| run.state == State::Available);
-        available.flat_map(|(first, run)| self.unblocked(*first..run.end))
+        self.unblocked(i64::MIN..i64::MAX).filter(|offset| {
+            let run = self.runs.range(..=offset).next_back();
+            run.is_some_and(|(_, run)| run.state == State::Available)
+        })
     }
 
     pub(super) fn unblocked(&self, offsets: Range<i64>) -> impl Iterator<Item = i64> {
@@ -173,80 +166,61 @@ impl Delivery {
     }
 
     fn free_slots(&self, settings: &DeliverySettings) -> i64 {
-        settings.locks_max - i64::try_from(self.indexed_records()).unwrap_or(i64::MAX)
+        settings.locks_max + self.retries
+            - i64::try_from(self.indexed_records()).unwrap_or(i64::MAX)
     }
 
     /// The first offset that is neither indexed nor finished. It may be the end of the window.
     fn first_unindexed(&self) -> i64 {
-        let indexed_end = self.keys.as_ref().map_or(self.start, |keys| keys.end);
-        self.unfinished(indexed_end..i64::MAX)
-            .next()
-            .unwrap_or_else(|| self.end())
+        self.unindexed().next().unwrap_or(self.end)
     }
 
-    /// The unfinished offsets of the window that lie in a range.
-    fn unfinished(&self, Range { start, end }: Range<i64>) -> impl Iterator<Item = i64> {
-        let first_run = self
-            .runs
-            .range(..=start)
-            .next_back()
-            .map_or(start, |(first, _)| *first);
-        let runs = self
-            .runs
-            .range(first_run..)
-            .take_while(move |(first, _)| **first < end);
-        let runs = runs.filter(|(_, run)| !run.is_finished());
-        runs.flat_map(move |(first, run)| start.max(*first)..end.min(run.end))
+    /// The unfinished offsets of the window that are not in the index.
+    fn unindexed(&self) -> impl Iterator<Item = i64> {
+        self.keys.iter().flat_map(|keys| {
+            self.unfinished(keys.complete_below..i64::MAX)
+                .filter(|offset| !keys.contains(*offset))
+        })
     }
 
-    /// Archives the available offsets of a range in which the log has nothing to deliver. No unindexed record may come
+    /// Finishes the available offsets of a range in which the log has nothing to deliver. No unindexed record may come
     /// before the range.
     pub(super) fn skip_missing(&mut self, offsets: Range<i64>) {
         self.skip(offsets.clone());
-        let Some(indexed_end) = self.keys.as_ref().map(|keys| keys.end) else {
-            return;
-        };
         // Compaction or retention has removed these records while they were acquired or waiting. Their keys are
         // unknown, but they must be indexed, or they would never be ready and the start would not advance.
         let removed: Vec<i64> = self
-            .unfinished(offsets.start.max(indexed_end)..offsets.end)
+            .unindexed()
+            .take_while(|offset| *offset < offsets.end)
             .collect();
         if let Some(keys) = &mut self.keys {
             for offset in removed {
-                keys.push(RecordKey::new(offset, None));
+                keys.push(RecordKey { offset, hash: None });
             }
         }
     }
 
-    /// Removes the newly finished records from the index. Their runs all get the same state and count, so that they
-    /// merge: the window behind a stuck key can span millions of offsets.
-    pub(super) fn unindex_finished(&mut self) {
-        let Some(keys) = &mut self.keys else {
-            return;
-        };
-        for (&first, run) in &mut self.runs {
-            match run.state {
-                State::Acknowledged | State::Archived => {
-                    keys.remove(first..run.end);
-                    run.state = State::Finished;
-                    run.count = 0;
-                }
-                State::Available | State::Waiting { .. }
-                    if run.count > 0 && BrokenVariant::ReleaseFreesKey.is_active() =>
-                {
-                    keys.unblock_successor(first);
-                }
-                _ => {}
+    /// Only a broken variant does this.
+    pub(super) fn unblock_successors_of_released(&mut self) {
+        for (&first, run) in &self.runs {
+            if let (State::Available | State::Waiting { .. }, 1.., Some(keys)) =
+                (&run.state, run.count, &mut self.keys)
+            {
+                keys.unblock_successor(first);
             }
         }
     }
 
     pub(super) fn check_key_index(&self) {
         if let Some(keys) = &self.keys {
+            let is_unfinished = |offset: i64| self.unfinished(offset..offset + 1).next().is_some();
             assert!(
-                keys.offsets().eq(self.unfinished(self.start..keys.end)),
+                keys.offsets().all(is_unfinished)
+                    && self
+                        .unfinished(i64::MIN..keys.complete_below)
+                        .all(|offset| keys.contains(offset)),
                 "the key index differs from the unfinished records below {}",
-                keys.end
+                keys.complete_below
             );
         }
     }

@@ -1,10 +1,10 @@
-//! Checks `Delivery` against a model that keeps one state for each offset.
+//! Checks `Delivery` against a model that keeps one state for each offset. Failed jobs are checked in `key_order`.
 
 use std::ops::Range;
 
 use chronik_coordinator::{
-    Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetterCause, Delivery,
-    DeliverySettings, ReleaseBackoff, ShareOwner, StoredRange, StoredState,
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, Delivery, DeliverySettings, ReleaseBackoff,
+    ShareOwner, SpanContent, StoredRange, StoredState,
 };
 use chronik_types::{Instant, Timestamp};
 use proptest::prelude::*;
@@ -23,8 +23,15 @@ pub(super) const SETTINGS: DeliverySettings = DeliverySettings {
     locks_max: 100,
     may_renew: true,
     has_dead_letters: false,
+    keeps_failed_jobs: true,
     backoff: None,
     has_key_order: false,
+};
+
+pub(super) const OWNER: ShareOwner = ShareOwner {
+    leader_epoch: 0,
+    state_epoch: 0,
+    created_at: Timestamp::from_millis(0),
 };
 
 pub(super) fn restore(
@@ -32,18 +39,14 @@ pub(super) fn restore(
     ranges: Vec<StoredRange>,
     settings: &DeliverySettings,
 ) -> Delivery {
-    let owner = ShareOwner {
-        leader_epoch: 0,
-        state_epoch: 0,
-        created_at: Timestamp::from_millis(0),
-    };
     let start = Offset::new(start);
     Delivery::restore(
         &ShareSnapshot {
-            owner,
+            owner: OWNER,
             sequence: 0,
             start,
             ranges,
+            failed: Vec::new(),
         },
         settings,
     )
@@ -66,7 +69,7 @@ fn acquire(
 ) -> Vec<Acquired> {
     let batches = [BatchSpan {
         offsets,
-        is_delivered: true,
+        content: SpanContent::Records,
     }];
     let from = delivery.next_offset(&SETTINGS).unwrap();
     let limit = AcquireLimit { records, is_exact };
@@ -86,7 +89,7 @@ fn acknowledge(delivery: &mut Delivery, all: &[Acknowledgement]) -> Result<(), E
 }
 
 #[test]
-fn only_the_record_that_crashes_its_consumer_is_archived() {
+fn only_the_record_that_crashes_its_consumer_fails() {
     for poison in [0, 17, 39] {
         let mut delivery = restore(0, Vec::new(), &SETTINGS);
         let mut accepted = BTreeSet::new();
@@ -101,6 +104,7 @@ fn only_the_record_that_crashes_its_consumer_is_archived() {
             if offsets.contains(&poison) {
                 attempts += 1;
                 delivery.release_member(&"a".into(), Instant::default(), &SETTINGS);
+                delivery.settle_failures(Timestamp::from_millis(0), &SETTINGS);
                 continue;
             }
             let all: Vec<_> = offsets
@@ -111,6 +115,7 @@ fn only_the_record_that_crashes_its_consumer_is_archived() {
             accepted.extend(offsets);
         }
         assert_eq!((accepted.len(), attempts), (39, 5));
+        assert_eq!(delivery.failed().counts().failed, 1);
     }
 }
 
@@ -161,6 +166,7 @@ const BACKOFF: ReleaseBackoff = ReleaseBackoff {
     initial: Duration::from_secs(2),
     max: Duration::from_secs(60),
     is_exponential: true,
+    skips_first: false,
 };
 
 #[test]
@@ -169,13 +175,20 @@ fn the_backoff_doubles_with_20_percent_jitter_up_to_the_maximum() {
         is_exponential: false,
         ..BACKOFF
     };
+    let after_first = ReleaseBackoff {
+        skips_first: true,
+        ..BACKOFF
+    };
+    assert_eq!(after_first.wait(1, instant(0)), None);
     for (backoff, count, expected) in [
         (BACKOFF, 1, (1600, 2400)),
         (BACKOFF, 4, (12_800, 19_200)),
         (BACKOFF, i16::MAX, (48_000, 60_000)),
         (fixed, 4, (1600, 2400)),
+        (after_first, 2, (1600, 2400)),
     ] {
-        let waits = (0..5000).map(|second| backoff.wait(count, instant(second)).as_millis());
+        let waits =
+            (0..5000).map(|second| backoff.wait(count, instant(second)).unwrap().as_millis());
         assert_eq!(waits.clone().min().zip(waits.max()), Some(expected));
     }
 }
@@ -216,7 +229,7 @@ fn a_read_that_began_beyond_a_reloaded_window_acquires_and_skips_nothing() {
     let mut delivery = restore(0, Vec::new(), &SETTINGS);
     let batches = [BatchSpan {
         offsets: 10..20,
-        is_delivered: true,
+        content: SpanContent::Records,
     }];
     let limit = AcquireLimit {
         records: 5,
@@ -333,7 +346,11 @@ impl World {
             end += gap + length;
             BatchSpan {
                 offsets: end - length..end,
-                is_delivered,
+                content: if is_delivered {
+                    SpanContent::Records
+                } else {
+                    SpanContent::Nothing
+                },
             }
         });
         Self {
@@ -349,7 +366,7 @@ impl World {
     fn is_record(&self, offset: i64) -> bool {
         self.log
             .iter()
-            .any(|batch| batch.is_delivered && batch.offsets.contains(&offset))
+            .any(|batch| batch.content == SpanContent::Records && batch.offsets.contains(&offset))
     }
 
     const fn given_up(&self) -> Record {
@@ -366,7 +383,7 @@ impl World {
             self.given_up()
         } else if let Some(backoff) = self.settings.backoff {
             let now = instant(self.second);
-            Record::Waiting(now + backoff.wait(self.model[at].1, now))
+            Record::Waiting(now + backoff.wait(self.model[at].1, now).unwrap())
         } else {
             Record::Available
         };
@@ -421,7 +438,13 @@ impl World {
             }
             assert!(*count <= self.settings.count_limit);
             // The window may exceed the record lock limit by the rest of a batch, and a batch has at most five records.
-            assert!(offsets.end < self.delivery.start().get() + self.settings.locks_max + 5);
+            let window = self
+                .delivery
+                .unfinished_ranges()
+                .flat_map(|range| range.offsets);
+            let window =
+                window.filter(|offset| self.is_record(*offset) && self.model[index(*offset)].1 > 0);
+            assert!(window.count() < index(self.settings.locks_max + 5));
         }
         assert!(records <= limit.records + if limit.is_exact { 0 } else { 4 });
         let is_last =
@@ -518,13 +541,13 @@ impl World {
                 self.log_start = (self.log_start + by).min(self.log.last().unwrap().offsets.end);
             }
             Action::WriteDeadLetters(count) => {
-                let letters: Vec<_> = self.delivery.dead_letters().take(count).collect();
-                self.delivery.archive(&letters);
+                let letters: Vec<_> = self.delivery.dead_letters(count);
+                self.delivery.finish_letters(&letters);
                 for letter in letters {
                     let record = &mut self.model[index(letter.offset)];
                     assert_eq!(*record, (Record::Archiving, letter.count));
                     let is_last = letter.count == self.settings.count_limit;
-                    assert!(is_last || letter.cause == DeadLetterCause::Rejected);
+                    assert!(is_last || letter.is_rejected);
                     record.0 = Record::Archived;
                 }
             }
@@ -541,6 +564,8 @@ impl World {
                 }
             }
         }
+        self.delivery
+            .settle_failures(Timestamp::from_millis(0), &self.settings);
         self.delivery.check_invariants();
         let is_marked = changes.is_some_and(|previous| previous < self.delivery.changes());
         assert!(
@@ -570,9 +595,8 @@ impl World {
                     timeouts.push(until);
                     (StoredState::Available, count)
                 }
-                Record::Accepted => (StoredState::Acknowledged, count),
+                Record::Accepted | Record::Archived => (StoredState::Archived, 0),
                 Record::Archiving => (StoredState::Archiving, count),
-                Record::Archived => (StoredState::Archived, count),
             };
             let is_finished = matches!(record, Record::Accepted | Record::Archived);
             if offset <= start {
@@ -633,7 +657,7 @@ proptest! {
         backoff in prop::option::of(Just(BACKOFF)),
         actions in prop::collection::vec(action(), 0..80),
     ) {
-        let settings = DeliverySettings { count_limit, locks_max, has_dead_letters, backoff, ..SETTINGS };
+        let settings = DeliverySettings { count_limit, locks_max, has_dead_letters, backoff, keeps_failed_jobs: false, ..SETTINGS };
         let mut world = World::new(&batches, settings);
         for action in actions {
             world.apply(action);

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use chronik_coordinator::{
-    AcquireLimit, BatchSpan, BlockingKey, Delivery, DeliverySettings, Demand, KeyReads, RecordKey,
-    ReleaseBackoff,
+    AcquireLimit, BatchSpan, BlockingKey, Delivery, DeliverySettings, Demand, JobChange, KeyReads,
+    RecordKey, ReleaseBackoff, SpanContent,
 };
-use chronik_types::Instant;
+use chronik_types::{Instant, Timestamp};
 use proptest::prelude::*;
 
-use super::delivery::{ACCEPT, REJECT, RELEASE, SETTINGS, ack, restore};
+use super::delivery::{ACCEPT, OWNER, REJECT, RELEASE, SETTINGS, ack, restore};
 use super::*;
 use crate::bench::cases;
 
@@ -62,23 +62,26 @@ impl Leader {
         };
         delivery.configure(settings);
         delivery.expire(*now, settings);
+        delivery.settle_failures(Timestamp::from_millis(0), settings);
         while let Some(plan) = delivery.plan_read(Offset::new(self.log_end), demand, settings) {
             let from = plan.from.get();
             let read = log
                 .range(from..)
                 .take(usize::try_from(plan.offsets).unwrap());
             let Some(limit) = plan.limit else {
-                let keys = read.map(|(offset, key)| {
-                    RecordKey::new(*offset, key.as_ref().map(std::slice::from_ref))
+                let keys = read.map(|(offset, key)| RecordKey {
+                    offset: *offset,
+                    hash: key.map(u64::from),
                 });
                 let keys: Vec<_> = keys.collect();
-                delivery.index_keys(from..keys.last().unwrap().offset + 1, &keys, plan.offsets);
+                let examined = from..keys.last().unwrap().offset + 1;
+                delivery.index_keys(&[examined], &keys, settings);
                 delivery.check_invariants();
                 continue;
             };
             let batches = read.map(|(offset, _)| BatchSpan {
                 offsets: *offset..offset + 1,
-                is_delivered: true,
+                content: SpanContent::Records,
             });
             let acquired = delivery.acquire(
                 &member.into(),
@@ -105,16 +108,30 @@ impl Leader {
             self.now,
             &self.settings,
         );
+        self.delivery
+            .settle_failures(Timestamp::from_millis(0), &self.settings);
         self.delivery.check_invariants();
         acknowledged.is_ok()
     }
 
     fn fail_over(&mut self) {
-        self.delivery = restore(
-            self.delivery.start().get(),
-            self.delivery.ranges(),
-            &self.settings,
-        );
+        let snapshot = ShareSnapshot {
+            owner: OWNER,
+            sequence: 0,
+            start: self.delivery.start(),
+            ranges: self.delivery.ranges(),
+            failed: self.delivery.failed().pages().cloned().collect(),
+        };
+        self.delivery = Delivery::restore(&snapshot, &self.settings);
+    }
+
+    /// The offsets of the failed jobs that are being retried, or of the others.
+    fn failed(&self, is_retrying: bool) -> BTreeSet<i64> {
+        let ranges = self.delivery.failed().ranges(0..i64::MAX);
+        ranges
+            .filter(|(_, failure)| failure.is_retrying == is_retrying)
+            .flat_map(|(offsets, _)| offsets)
+            .collect()
     }
 
     /// Whether a snapshot has the record as accepted or archived.
@@ -166,6 +183,7 @@ fn a_few_keys_that_fill_the_window_are_reported_only_if_they_fail() {
         initial: seconds(2),
         max: seconds(9),
         is_exponential: true,
+        skips_first: false,
     });
     let mut leader = Leader::new(
         (0..200).map(|offset| Some(offset % 5)),
@@ -193,8 +211,73 @@ fn the_keys_are_divided_among_the_members() {
     assert_eq!(leader.fetch("e", 500, 1), [0; 0]);
 }
 
+#[test]
+fn without_key_order_a_held_record_leaves_room_for_all_later_ones() {
+    let mut leader = Leader::new([None; 1000], SETTINGS);
+    assert_eq!(leader.fetch("slow", 1, 1), [0]);
+    let mut finished = 0;
+    while let fetched @ [_, ..] = &leader.fetch("a", 30, 1)[..] {
+        for offset in fetched {
+            assert!(leader.acknowledge(
+                "a",
+                *offset,
+                if offset % 2 == 0 { ACCEPT } else { REJECT }
+            ));
+            finished += 1;
+        }
+    }
+    assert_eq!(
+        (
+            finished,
+            leader.failed(false).len(),
+            leader.delivery.ranges().len()
+        ),
+        (1000, 500, 1)
+    );
+}
+
+#[test]
+fn retried_jobs_keep_their_order_and_wait_for_a_running_job_of_their_key() {
+    let mut leader = Leader::new([Some(1); 1202], ORDERED);
+    for offset in 0..1200 {
+        assert!(leader.fetch("a", 1, 1) == [offset] && leader.acknowledge("a", offset, REJECT));
+    }
+    assert_eq!(leader.fetch("a", 1, 1), [1200]);
+    assert_eq!(
+        leader.delivery.change_failed(0..1200, JobChange::Retry),
+        1200
+    );
+    assert_eq!(leader.fetch("b", 500, 1), [1202]);
+    assert!(!leader.acknowledge("a", 0, ACCEPT) && !leader.acknowledge("a", 1199, ACCEPT));
+    assert!(leader.acknowledge("a", 1200, ACCEPT));
+    for offset in 0..1200 {
+        if offset == 700 {
+            leader.fail_over();
+        }
+        assert_eq!(leader.fetch("a", 1, 1), [offset]);
+        assert_eq!(leader.delivery.unfinished_ranges().next().unwrap().count, 1);
+        assert!(leader.acknowledge("a", offset, ACCEPT));
+        assert_eq!(leader.delivery.start().get(), 1201);
+    }
+    assert_eq!(leader.delivery.failed().weight(), 0);
+}
+
+#[test]
+fn an_index_above_a_lowered_limit_keeps_its_first_keys() {
+    let mut leader = Leader::new((0..200).map(Some), ORDERED);
+    leader.fetch("a", 1, 1);
+    leader.delivery.configure(&DeliverySettings {
+        locks_max: 40,
+        ..ORDERED
+    });
+    leader.delivery.check_invariants();
+    assert_eq!(leader.delivery.indexed_records(), 40);
+}
+
 #[derive(Clone, Debug)]
 enum Step {
+    /// Retries or discards the failed jobs from this offset on.
+    Change(JobChange, i64),
     Fetch(i64),
     /// Acknowledges one of the held records.
     Acknowledge(usize, i8),
@@ -216,6 +299,8 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0..40_i64).prop_map(Step::Compact),
         1 => (0..10_i64).prop_map(Step::DeleteBelow),
         1 => Just(Step::FailOver),
+        2 => (0..40_i64).prop_map(|from| Step::Change(JobChange::Retry, from)),
+        1 => (0..40_i64).prop_map(|from| Step::Change(JobChange::Discard, from)),
         1 => Just(Step::ToggleOrder),
     ]
 }
@@ -224,45 +309,61 @@ proptest! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn no_record_overtakes_its_key_and_all_are_finished_in_the_end(
+    fn no_record_overtakes_its_key_and_each_ends_accepted_failed_or_discarded(
         keys in prop::collection::vec(prop::option::weighted(0.9, 0..4_u8), 40),
         steps in prop::collection::vec(step(), 0..150),
         locks_max in 3..30_i64,
     ) {
-        let backoff = Some(ReleaseBackoff { initial: seconds(2), max: seconds(9), is_exponential: true });
+        let backoff = Some(ReleaseBackoff { initial: seconds(2), max: seconds(9), is_exponential: true, skips_first: false });
         let mut leader = Leader::new(keys, DeliverySettings { locks_max, backoff, has_dead_letters: true, ..ORDERED });
         let mut held = Vec::new();
+        let mut ended = BTreeSet::new();
         let ending = [Step::Wait(40), Step::WriteDeadLetters, Step::Fetch(1), Step::Acknowledge(usize::MAX, ACCEPT)];
         for step in steps.into_iter().chain(ending.into_iter().cycle().take(4 * 50)) {
+            let start = leader.delivery.start();
             match step {
                 Step::Fetch(records) => for offset in leader.fetch("a", records, 1) {
                     let key = leader.log[&offset].filter(|_| leader.settings.has_key_order);
                     let before = leader.log.range(..offset);
-                    for (earlier, _) in before.filter(|(_, other)| key.is_some() && **other == key) {
+                    for (earlier, _) in before.filter(|(_, other)| key.is_some() && **other == key && !leader.is_finished(offset)) {
                         prop_assert!(leader.is_finished(*earlier), "{offset} overtakes {earlier}");
                     }
+                    prop_assert!(!ended.contains(&offset), "{offset} is delivered after its end");
                     held.push(offset);
                 },
                 Step::Acknowledge(index, kind) if !held.is_empty() => {
                     let index = if index == usize::MAX { held.len() - 1 } else { index % held.len() };
-                    leader.acknowledge("a", held.remove(index), kind);
+                    let offset = held.remove(index);
+                    if leader.acknowledge("a", offset, kind) && kind == ACCEPT {
+                        ended.insert(offset);
+                    }
                 }
                 Step::Acknowledge(..) => {}
                 Step::Wait(time) => leader.now = leader.now + seconds(time),
                 Step::WriteDeadLetters => {
-                    let letters: Vec<_> = leader.delivery.dead_letters().collect();
-                    leader.delivery.archive(&letters);
+                    let letters: Vec<_> = leader.delivery.dead_letters(usize::MAX);
+                    leader.delivery.finish_letters(&letters);
                 }
                 Step::Compact(offset) => drop(leader.log.remove(&offset)),
                 Step::DeleteBelow(offset) => {
                     leader.log = leader.log.split_off(&offset);
                     leader.delivery.skip_to(Offset::new(offset));
                 }
+                Step::Change(change, from) => {
+                    ended.extend(leader.failed(false).range(from..).filter(|_| change == JobChange::Discard));
+                    leader.delivery.change_failed(from..i64::MAX, change);
+                }
                 Step::FailOver => leader.fail_over(),
                 Step::ToggleOrder => leader.settings.has_key_order ^= true,
             }
             leader.delivery.check_invariants();
+            prop_assert!(leader.delivery.start() >= start);
         }
+        let failed = leader.failed(false);
+        for offset in leader.log.keys() {
+            prop_assert!(ended.contains(offset) != failed.contains(offset), "{offset} is lost, or has two ends");
+        }
+        prop_assert!(leader.failed(true).is_empty());
         prop_assert_eq!(leader.delivery.start().get(), leader.log_end);
     }
 }

@@ -4,7 +4,7 @@
 //! gets an offset when a partition is added to a topic that the group already consumes. Offsets can be changed only if
 //! the group has no members. Altering the offsets of a missing group creates the group. Version notes: v1 adds the lag
 //! (KIP-1226). Records whose delivery is complete do not count towards the lag, even if they are after the start
-//! offset.
+//! offset. Failed jobs count again while they are retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -73,7 +73,7 @@ impl Handler for DescribeShareGroupOffsets {
             .iter()
             .filter(|group| seen.insert(&group.group_id))
         {
-            let described = describe(&context, wanted).await;
+            let described = describe(&context, wanted, request.include_failed_jobs).await;
             let refusal = described.as_ref().err();
             groups.push(DescribedGroup {
                 group_id: wanted.group_id.clone(),
@@ -90,7 +90,11 @@ impl Handler for DescribeShareGroupOffsets {
     }
 }
 
-async fn describe(context: &Context, wanted: &WantedGroup) -> Result<Vec<DescribedTopic>, Refusal> {
+async fn describe(
+    context: &Context,
+    wanted: &WantedGroup,
+    includes_failed_jobs: bool,
+) -> Result<Vec<DescribedTopic>, Refusal> {
     let offsets = submit(context, &wanted.group_id, ShareRequest::Describe).await?;
     let offsets: BTreeMap<_, _> = offsets
         .into_iter()
@@ -109,13 +113,21 @@ async fn describe(context: &Context, wanted: &WantedGroup) -> Result<Vec<Describ
                 .get()
                 .saturating_add(offset.finished)
                 .max(bounds.start.get());
-            bounds.end.get().saturating_sub(next).max(0)
+            let retrying = offset.failed.counts_from(bounds.start.get()).retrying;
+            bounds.end.get().saturating_sub(next).max(0) + retrying
+        });
+        let failed_jobs = offset.filter(|_| includes_failed_jobs).map_or(0, |offset| {
+            offset
+                .failed
+                .counts_from(bounds.get(&key).map_or(0, |bounds| bounds.start.get()))
+                .failed
         });
         DescribedPartition {
             partition_index,
             start_offset: offset.map_or(-1, |offset| offset.start.get()),
             leader_epoch: offset.map_or(0, |offset| offset.leader_epoch),
             lag: lag.unwrap_or(-1),
+            failed_jobs,
             ..DescribedPartition::default()
         }
     };

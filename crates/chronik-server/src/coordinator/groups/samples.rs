@@ -1,9 +1,10 @@
 //! Samples of the groups, which `chronik-findings` evaluates.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chronik_controller::MetadataImage;
-use chronik_coordinator::{GroupShard, GroupState, GroupSubscriptionView};
+use chronik_coordinator::{FailedJobs, GroupShard, GroupState, GroupSubscriptionView};
 use chronik_findings::groups::{GroupSample, Member, PartitionSample, TopicSample, is_generated};
 use chronik_findings::text::cut;
 use chronik_protocol::Limits;
@@ -15,6 +16,15 @@ use super::{GroupCoordinator, NAME_CHARS_MAX};
 /// The cost of one group in the sampling budget. The budget is counted in offsets, and the samples of one group take as
 /// much memory as the samples of this many offsets.
 const GROUP_WEIGHT: usize = 16;
+
+#[derive(Debug)]
+struct Failed(Arc<FailedJobs>);
+
+impl chronik_findings::groups::FailedJobs for Failed {
+    fn count_from(&self, offset: i64) -> i64 {
+        self.0.counts_from(offset).failed
+    }
+}
 
 impl GroupCoordinator {
     /// Samples either the groups of a shard that have members, or the groups that have none. Sampling stops when
@@ -110,6 +120,16 @@ fn sample(
                 .or_default();
             entry.committed = Some(committed.offset.get());
             entry.committed_ms = committed.committed_at.as_millis();
+        }
+    }
+    for offset in &view.share_offsets {
+        let partitions = image
+            .topic_by_id(offset.topic)
+            .and_then(|topic| topics.get_mut(topic.name.as_str()));
+        if let Some(sample) =
+            partitions.and_then(|partitions| partitions.get_mut(&offset.partition.get()))
+        {
+            sample.failed_jobs = Some(Arc::new(Failed(Arc::clone(&offset.failed))));
         }
     }
     let mut is_stable = view.state == GroupState::Stable

@@ -89,14 +89,19 @@ impl Partition {
     /// Returns the first offset that clients can read, on a leader or a follower. Returns `None` if only the manifest
     /// has that offset and this replica has not read the manifest.
     pub(crate) fn known_start(&self) -> Option<Offset> {
+        let start = self.kept_start();
+        self.visible_start(&self.lock(), start)
+    }
+
+    /// Like [`Self::known_start`], but with the records that the trash keeps.
+    pub(crate) fn kept_start(&self) -> Option<Offset> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
-        let start = if state.leader().is_ok() {
+        if state.leader().is_ok() {
             state.start(log_start)
         } else {
             state.follower_start(log_start)
-        };
-        self.visible_start(&state, start)
+        }
     }
 
     /// Returns the value that [`Self::known_start`] will have once the requested deletions are done. Returns 0 if the

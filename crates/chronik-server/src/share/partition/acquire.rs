@@ -6,28 +6,36 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_coordinator::{AcquireLimit, Acquired, Demand, KeyReads, PlannedRead};
+use chronik_coordinator::{AcquireLimit, Acquired, BatchSpan, Demand, KeyReads, PlannedRead};
 use chronik_io::WaitCause;
-use chronik_protocol::Str;
+use chronik_log::AbortedTransaction;
+use chronik_protocol::{BatchIter, Str};
 use chronik_types::{ErrorCode, Instant, Offset};
 
 use super::super::{ShareConfig, Shares, count};
 use super::SharePartition;
-use super::batches::{Batches, Codecs};
+use super::batches::{Batches, Unpacker};
+use super::cache::SectionCache;
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::ReadRequest;
 use crate::resources::memory_budget::Reservation;
 
 /// The bytes per record that the first read assumes.
 const FIRST_RECORD_BYTES: usize = 256;
-/// With key order, the size limit of a read. Its records are mostly not the member's, so the member's limit is too
-/// high.
-const KEY_ORDER_READ_BYTES_MAX: usize = 4 << 20;
+/// The size limit of a read of scattered records. Most of it is not for the member, so the member's limit is too high.
+const SCATTERED_READ_BYTES_MAX: usize = 4 << 20;
 /// How long a fetch waits for the memory to decompress batches.
 const CODEC_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// What a partition keeps between reads.
+#[derive(Default)]
+pub(super) struct Reader {
+    sizes: ReadSizes,
+    pub(super) cache: SectionCache,
+}
+
 /// The record size and batch size in the last read. They are used to estimate the size of the next read.
-pub(super) struct ReadSizes {
+struct ReadSizes {
     record_bytes: usize,
     batch_bytes: usize,
 }
@@ -69,8 +77,8 @@ impl SharePartition {
     ) -> Result<Option<Acquisition>, ErrorCode> {
         let node = &shares.node;
         let clock = &shares.node.env.clock;
-        let mut sizes = self.reading.lock().await;
-        let mut previous = None::<PlannedRead>;
+        let mut reader = self.reading.lock().await;
+        let mut previous = None::<(Offset, Option<AcquireLimit>)>;
         let mut awaited = None;
         let mut turn = None;
         let mut key_reads = KeyReads::Ahead;
@@ -85,36 +93,46 @@ impl SharePartition {
             let demand = Demand {
                 limit: wanted.limit,
                 fetches: self.state.lock().waiters.len(),
-                offsets_max: sizes.offsets_in(KEY_ORDER_READ_BYTES_MAX),
+                offsets_max: reader.sizes.offsets_in(SCATTERED_READ_BYTES_MAX),
                 key_reads,
             };
             let log = positions.start.unwrap_or_default()..positions.end(config.isolation);
             let Some(plan) = self.plan_read(shares, log, demand) else {
                 return nothing;
             };
-            if let Some(previous) = previous {
-                let follows_keys = previous.limit.is_none() && plan.limit.is_some();
-                if !follows_keys && (previous.from == plan.from || clock.now() >= deadline) {
+            if let Some((previous_from, previous_limit)) = previous {
+                let follows_keys = previous_limit.is_none() && plan.limit.is_some();
+                if !follows_keys && (previous_from == plan.from || clock.now() >= deadline) {
                     return nothing;
                 }
             }
             let from = plan.from;
-            let bytes = sizes
-                .bytes_for(plan.offsets, config.delivery.has_key_order)
-                .min(wanted.bytes);
+            let cached = Batches::cached(&mut reader.cache, &plan, wanted.bytes);
+            let is_scattered = config.delivery.has_key_order || plan.wanted.len() > 1;
+            let bytes = match &cached {
+                Some(batches) => batches.bytes(),
+                None => reader
+                    .sizes
+                    .bytes_for(&plan, is_scattered)
+                    .min(wanted.bytes),
+            };
             let source = self.log.read_source(from, bytes);
-            if turn.is_none() && awaited.is_none() && node.cold_reads.restricts(source) {
+            if cached.is_none()
+                && turn.is_none()
+                && awaited.is_none()
+                && node.cold_reads.restricts(source)
+            {
                 if wanted.held.is_some() {
                     return Ok(None);
                 }
-                drop(sizes);
+                drop(reader);
                 turn = Some(node.cold_reads.turn(source).await);
-                sizes = self.reading.lock().await;
+                reader = self.reading.lock().await;
                 continue;
             }
             let turn = turn.take().unwrap_or_default();
             let budget = &node.budgets.replies;
-            let needed = bytes.max(sizes.batch_bytes).clamp(1, budget.total());
+            let needed = bytes.max(reader.sizes.batch_bytes).clamp(1, budget.total());
             let Some(mut memory) = awaited.take().or_else(|| budget.try_reserve(needed)) else {
                 // A fetch must not wait for memory while it holds anything that other fetches need. If this fetch
                 // already holds memory, it returns without waiting. If not, it releases its turn to read and then
@@ -122,32 +140,38 @@ impl SharePartition {
                 if wanted.held.is_some() {
                     return Ok(None);
                 }
-                drop((sizes, turn));
+                drop((reader, turn));
                 let memory = budget.reserve_reported(needed, &node.env, WaitCause::ResponseMemory);
                 awaited = memory.await.ok();
-                sizes = self.reading.lock().await;
+                reader = self.reading.lock().await;
                 continue;
             };
             let bytes = bytes.min(memory.bytes());
             let request = ReadRequest::copy(from, bytes, config.isolation);
-            let read = match turn
-                .run(shares.remote.read(&self.log, request, positions))
-                .await
-            {
-                Ok(read) => Ok(Batches::new(read.records.into_copy(), &read.aborted)),
-                // Retention has deleted the records meanwhile.
-                Err(ErrorCode::OffsetOutOfRange) => Ok(Batches::default()),
-                Err(code) => Err(code),
-            };
-            if let Ok(batches) = &read {
-                sizes.note(batches);
-                memory.shrink_to(batches.bytes());
-            }
-            previous = Some(plan);
-            let Some(limit) = plan.limit else {
-                nothing = Box::pin(self.index_keys(shares, plan, read))
+            let read = match cached {
+                Some(batches) => Ok(batches),
+                None => match turn
+                    .run(shares.remote.read(&self.log, request, positions))
                     .await
-                    .map(|()| None);
+                {
+                    Ok(read) => {
+                        let read = (read.records.into_copy(), &read.aborted[..]);
+                        Box::pin(self.examine(shares, config, &mut reader, read, &plan)).await
+                    }
+                    // Retention has deleted the records meanwhile.
+                    Err(ErrorCode::OffsetOutOfRange) => Ok(Batches::default()),
+                    Err(code) => Err(code),
+                },
+            };
+            previous = Some((from, plan.limit));
+            let Some(limit) = plan.limit else {
+                nothing = read.map(|batches| {
+                    let (examined, keys) = batches.keys(&plan);
+                    self.change(shares, |delivery, settings| {
+                        delivery.index_keys(&examined, &keys, settings)
+                    });
+                    None
+                });
                 key_reads = if nothing.is_ok() {
                     KeyReads::IfNothingIsReady
                 } else {
@@ -156,19 +180,15 @@ impl SharePartition {
                 continue;
             };
             let batches = read?;
-            let Some(acquired) = self.take(shares, member, (from, &batches), limit, wanted) else {
+            memory.shrink_to(batches.bytes());
+            let spans = batches.spans(&plan);
+            let Some(acquired) = self.take(shares, member, (from, &spans), limit, wanted) else {
                 return Ok(None);
             };
             if !acquired.is_empty() {
                 self.state.lock().last_turn = shares.next_turn();
-                drop(sizes);
-                let batches = if config.delivery.has_key_order {
-                    let only = Box::pin(batches.only(&acquired, &codecs(shares))).await;
-                    memory.shrink_to(only.len());
-                    only
-                } else {
-                    batches.containing(&acquired)
-                };
+                drop(reader);
+                let batches = batches.for_member(&acquired);
                 return Ok(Some(wanted.take(Acquisition { batches, acquired }, memory)));
             }
             tokio::task::yield_now().await;
@@ -192,19 +212,32 @@ impl SharePartition {
         })
     }
 
-    async fn index_keys(
+    async fn examine(
         &self,
         shares: &Shares,
-        plan: PlannedRead,
-        read: Result<Batches, ErrorCode>,
-    ) -> Result<(), ErrorCode> {
-        let (end, keys) = read?
-            .keys(plan.from.get(), plan.offsets, &codecs(shares))
-            .await?;
-        self.change(shares, |delivery, _| {
-            delivery.index_keys(plan.from.get()..end, &keys, plan.offsets)
-        });
-        Ok(())
+        config: &ShareConfig,
+        reader: &mut Reader,
+        read: (Bytes, &[AbortedTransaction]),
+        plan: &PlannedRead,
+    ) -> Result<Batches, ErrorCode> {
+        reader.sizes.note(&read.0);
+        self.trim_cache(reader);
+        let node = &shares.node;
+        let unpacker = Unpacker {
+            pool: node.replicas.logs().codec_pool(),
+            deadline: node.env.clock.now() + CODEC_WAIT_MAX,
+            has_key_order: config.delivery.has_key_order,
+            cache: &mut reader.cache,
+            budget: &node.budgets.replies,
+        };
+        Batches::read(read, plan, unpacker).await
+    }
+
+    pub(super) fn trim_cache(&self, reader: &mut Reader) {
+        let state = self.state.lock();
+        reader
+            .cache
+            .retain(|offsets| state.delivery.may_deliver(offsets));
     }
 
     /// Acquires records of the batches. Returns `None` if the next records must wait for another fetch.
@@ -212,13 +245,13 @@ impl SharePartition {
         &self,
         shares: &Shares,
         member: &Str,
-        (from, batches): (Offset, &Batches),
+        read: (Offset, &[BatchSpan]),
         limit: AcquireLimit,
         wanted: &mut Wanted,
     ) -> Option<Vec<Acquired>> {
         let now = shares.node.env.clock.now();
         self.change(shares, |delivery, settings| {
-            let acquired = delivery.acquire(member, (from, &batches.spans), limit, now, settings);
+            let acquired = delivery.acquire(member, read, limit, now, settings);
             if acquired.iter().any(|range| range.is_suspect(settings)) {
                 if wanted.held.is_some() {
                     // Undo the acquisition: records whose delivery has failed repeatedly must be sent alone, and
@@ -234,13 +267,6 @@ impl SharePartition {
     }
 }
 
-fn codecs(shares: &Shares) -> Codecs<'_> {
-    Codecs {
-        pool: shares.node.replicas.logs().codec_pool(),
-        deadline: shares.node.env.clock.now() + CODEC_WAIT_MAX,
-    }
-}
-
 impl Default for ReadSizes {
     fn default() -> Self {
         Self {
@@ -251,35 +277,41 @@ impl Default for ReadSizes {
 }
 
 impl ReadSizes {
-    fn note(&mut self, batches: &Batches) {
-        let Some(first) = batches.byte_ranges.first() else {
+    fn note(&mut self, batches: &[u8]) {
+        let headers = BatchIter::new(batches)
+            .map_while(Result::ok)
+            .map(|(_, header)| header);
+        let mut headers = headers.peekable();
+        let Some(first) = headers.peek() else {
             return;
         };
-        let offsets: i64 = batches
-            .spans
-            .iter()
-            .map(|span| span.offsets.end - span.offsets.start)
+        self.batch_bytes = first.size();
+        let offsets: i64 = headers
+            .map(|header| header.next_offset() - header.base_offset)
             .sum();
         self.record_bytes = batches
-            .bytes()
+            .len()
             .div_ceil(usize::try_from(offsets).unwrap_or(1).max(1));
-        self.batch_bytes = first.len();
     }
 
-    /// The size of a read that should cover this many offsets.
-    fn bytes_for(&self, offsets: i64, has_key_order: bool) -> usize {
+    /// The size of a read that should cover the planned offsets.
+    fn bytes_for(&self, plan: &PlannedRead, is_scattered: bool) -> usize {
         // Read a quarter more than the estimate. A read stops before the batch that would exceed its size limit, so a
         // read of exactly the estimate could return too few records.
-        let bytes = usize::try_from(offsets)
+        let bytes = usize::try_from(plan.offsets)
             .unwrap_or(0)
             .saturating_mul(self.record_bytes);
         let bytes = bytes.saturating_add(bytes / 4);
-        if !has_key_order {
+        if !is_scattered {
             return bytes;
         }
         // The first and the last offset usually lie inside a batch.
-        let ends = if offsets > 1 { 2 * self.batch_bytes } else { 0 };
-        bytes.saturating_add(ends).min(KEY_ORDER_READ_BYTES_MAX)
+        let ends = if plan.offsets > 1 {
+            2 * self.batch_bytes
+        } else {
+            0
+        };
+        bytes.saturating_add(ends).min(SCATTERED_READ_BYTES_MAX)
     }
 
     fn offsets_in(&self, bytes: usize) -> i64 {

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_client::{ClientError, Commit, Commits, DescribedGroup, ListedGroup};
+use chronik_client::jobs::push_failed;
+use chronik_client::{ClientError, Commit, Commits, DescribedGroup, JobAction, ListedGroup};
 use chronik_controller::TopicImage;
 use chronik_controller::trash::{Merge, Phase};
 use chronik_protocol::ApiKey;
@@ -237,6 +238,9 @@ impl Step<'_> {
                 next.lagging.push(reader.group.group.clone());
                 may_catch_up |= is_first && reader.is_running();
             }
+            if is_first && reader.group.is_share_group() {
+                Box::pin(self.move_failed_jobs(reader)).await?;
+            }
         }
         self.await_members(&readers).await?;
         if !may_catch_up {
@@ -283,6 +287,46 @@ impl Step<'_> {
                 .await?;
         }
         Ok(is_exact)
+    }
+
+    /// Gives a share group's failed jobs of the newer topic their new offsets.
+    async fn move_failed_jobs(&self, reader: &Reader) -> Result<(), ClientError> {
+        let group = &reader.group.group;
+        let mut failed = Vec::new();
+        for (id, _) in self.newer.partitions() {
+            failed.push(match reader.commit(self.newer, id) {
+                Some(_) => {
+                    self.client
+                        .failed_jobs(group, &(self.newer.name.to_string(), id))
+                        .await?
+                }
+                None => Vec::new(),
+            });
+        }
+        let mut moved = BTreeMap::new();
+        for number in
+            (0..self.merge.sources.len() - 1).filter(|_| failed.iter().any(|jobs| !jobs.is_empty()))
+        {
+            let mut round = Round::new(self, number);
+            while let Some((record, partition, offset)) = round.next().await? {
+                let (jobs, old) = (&failed[index(record.partition)], record.offset.get());
+                let next = jobs.get(jobs.partition_point(|(offsets, _)| offsets.end <= old));
+                if let Some((_, failure)) = next.filter(|(offsets, _)| offsets.contains(&old)) {
+                    push_failed(moved.entry(partition).or_default(), offset.get(), *failure);
+                }
+            }
+        }
+        for (id, jobs) in moved {
+            self.client
+                .change_jobs(
+                    group,
+                    &(self.deleted.name.to_string(), id),
+                    JobAction::Restore,
+                    &jobs,
+                )
+                .await?;
+        }
+        Ok(())
     }
 
     /// Waits until the removed members have rejoined. One that has not noticed its removal would read from its old

@@ -1,18 +1,21 @@
-//! Checks I16 and I24 against the requests and responses of the share group's members.
+//! Checks I16, I24 and I28 against the requests and responses of the share group's members.
 //!
-//! - Once the acceptance or rejection of a record is confirmed, no fetch that begins later may return the record.
+//! - Once the acceptance or rejection of a record is confirmed, no fetch that begins later may return the record,
+//!   unless it was rejected and then retried.
 //! - The start offset may advance past a record only if a member accepted or rejected the record, or if the record used
 //!   up its delivery attempts. The record is then *finished*.
 //! - With key order, a record is finished before the next record with its key is first delivered.
+//! - In the end, every record is accepted, failed or discarded.
 //!
 //! If a fetch gets no usable response, it may have used a delivery attempt of any record in the fetched partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_client::JobAction;
 
 use super::DELIVERY_COUNT_LIMIT;
 use crate::clients::TOPIC;
@@ -42,8 +45,14 @@ struct History {
     fetched_at: Duration,
     /// When a member first sent an acceptance or a rejection.
     finish_sent_at: Option<Duration>,
-    /// When the first acceptance or rejection was confirmed.
-    confirmed_at: Option<Duration>,
+    /// When the first acceptance was confirmed.
+    accepted_at: Option<Duration>,
+    /// When the first rejection was confirmed.
+    rejected_at: Option<Duration>,
+    /// Whether an acceptance or a discard was sent.
+    may_have_ended: bool,
+    /// Whether a retry was sent.
+    may_be_retried: bool,
 }
 
 impl Deliveries {
@@ -67,7 +76,12 @@ impl Deliveries {
             history.counted_at = began;
         }
         let (partition, offset) = at;
-        match history.confirmed_at.filter(|confirmed| *confirmed < began) {
+        let rejected_at = history.rejected_at.filter(|_| !history.may_be_retried);
+        match history
+            .accepted_at
+            .or(rejected_at)
+            .filter(|confirmed| *confirmed < began)
+        {
             Some(confirmed) => Err(format!(
                 "I16: offset {offset} of {TOPIC}-{partition} was confirmed as finished at {confirmed:?}, and a fetch \
                  that began at {began:?} returned it"
@@ -84,18 +98,47 @@ impl Deliveries {
             .or_insert(now);
     }
 
-    pub(super) fn request_finish(&mut self, at: Position, now: Duration) {
-        self.records
-            .entry(at)
-            .or_default()
-            .finish_sent_at
-            .get_or_insert(now);
+    pub(super) fn request_finish(&mut self, at: Position, is_accepted: bool, now: Duration) {
+        let history = self.records.entry(at).or_default();
+        history.finish_sent_at.get_or_insert(now);
+        history.may_have_ended |= is_accepted;
     }
 
-    pub(super) fn confirm_finish(&mut self, at: Position, now: Duration) {
+    pub(super) fn confirm_finish(&mut self, at: Position, is_accepted: bool, now: Duration) {
         let history = self.records.entry(at).or_default();
-        history.confirmed_at.get_or_insert(now);
+        let time = if is_accepted {
+            &mut history.accepted_at
+        } else {
+            &mut history.rejected_at
+        };
+        time.get_or_insert(now);
         self.confirmations += 1;
+    }
+
+    pub(super) fn request_change(&mut self, at: Position, action: JobAction) {
+        let history = self.records.entry(at).or_default();
+        history.may_have_ended |= action == JobAction::Discard;
+        history.may_be_retried |= action == JobAction::Retry;
+    }
+
+    /// Checks a partition's records against its failed jobs, once all are finished. An error describes a violation.
+    pub(super) fn check_ends(&self, partition: i32, failed: &BTreeSet<i64>) -> Result<(), String> {
+        for offset in 0..self.start(partition) {
+            let history = self
+                .records
+                .get(&(partition, offset))
+                .copied()
+                .unwrap_or_default();
+            let problem = match failed.contains(&offset) {
+                true if history.accepted_at.is_some() => "accepted, and still a failed job",
+                false if !history.may_have_ended => "not accepted, failed or discarded",
+                _ => continue,
+            };
+            return Err(format!(
+                "I28: offset {offset} of {TOPIC}-{partition} is {problem}"
+            ));
+        }
+        Ok(())
     }
 
     pub(super) fn add_unknown_fetch(&mut self, partition: i32, time: RangeInclusive<Duration>) {
@@ -146,7 +189,9 @@ impl Deliveries {
                     .finish_sent_at
                     .is_some_and(|sent_at| sent_at <= *received_at)
                     || self.may_be_exhausted(*partition, history, *received_at);
-                if !may_be_finished || history.fetched_at > *received_at {
+                if !may_be_finished
+                    || (history.fetched_at > *received_at && !history.may_be_retried)
+                {
                     return Err(format!(
                         "I24: offset {offset} of {TOPIC}-{partition} was delivered at {received_at:?}, before offset \
                          {earlier} with the same key was finished"
@@ -172,11 +217,15 @@ impl fmt::Display for Deliveries {
         let exhausted = records.filter(|history| history.count >= DELIVERY_COUNT_LIMIT);
         write!(
             f,
-            "share group: {} records delivered, {} confirmed, {} at the delivery limit, {} fetches with an unknown \
-             outcome",
+            "share group: {} records delivered, {} confirmed, {} at the delivery limit, {} retried, {} fetches with \
+             an unknown outcome",
             self.records.len(),
             self.confirmations,
             exhausted.count(),
+            self.records
+                .values()
+                .filter(|history| history.may_be_retried)
+                .count(),
             self.unknown_fetches.len()
         )
     }

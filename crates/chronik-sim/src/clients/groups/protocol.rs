@@ -232,6 +232,7 @@ pub(super) async fn describe_topic(connection: &Connection) -> Result<(Uuid, Par
 /// The share group's start offset of each partition that has one.
 pub(super) async fn start_offsets(wire: &GroupWire) -> Result<Vec<(i32, i64)>, Failed> {
     let request = m::DescribeShareGroupOffsetsRequest {
+        include_failed_jobs: false,
         groups: vec![DescribeShareGroupOffsetsRequestGroup {
             group_id: Protocol::Share.group().into(),
             topics: None,

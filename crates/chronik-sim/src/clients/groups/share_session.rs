@@ -278,8 +278,9 @@ impl ShareSession {
     fn take_pending(&mut self) -> Acknowledgements {
         let deliveries = &mut self.groups.observed().deliveries;
         for (partition, types) in &self.pending {
-            finishing(types)
-                .for_each(|offset| deliveries.request_finish((*partition, offset), now()));
+            for (offset, is_accepted) in finishing(types) {
+                deliveries.request_finish((*partition, offset), is_accepted, now());
+            }
         }
         std::mem::take(&mut self.pending)
     }
@@ -296,7 +297,9 @@ impl ShareSession {
         }
         self.note(partition, format_args!("has acknowledged {types:?}"));
         let deliveries = &mut self.groups.observed().deliveries;
-        finishing(types).for_each(|offset| deliveries.confirm_finish((partition, offset), now()));
+        for (offset, is_accepted) in finishing(types) {
+            deliveries.confirm_finish((partition, offset), is_accepted, now());
+        }
     }
 
     fn note(&self, partition: i32, event: std::fmt::Arguments<'_>) {
@@ -308,10 +311,10 @@ impl ShareSession {
     }
 }
 
-/// The offsets that are accepted or rejected.
-fn finishing(types: &BTreeMap<i64, i8>) -> impl Iterator<Item = i64> {
+/// The offsets that are accepted or rejected, each with whether it is accepted.
+fn finishing(types: &BTreeMap<i64, i8>) -> impl Iterator<Item = (i64, bool)> {
     let finishing = types.iter().filter(|(_, kind)| **kind != RELEASE);
-    finishing.map(|(offset, _)| *offset)
+    finishing.map(|(offset, kind)| (*offset, *kind == ACCEPT))
 }
 
 /// Builds one acknowledgement batch for each run of consecutive offsets.

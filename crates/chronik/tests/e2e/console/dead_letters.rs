@@ -1,4 +1,4 @@
-//! How the commands, the status and the console report a share group that loses its dead letters.
+//! How the commands, the status and the console report a share group that cannot write its dead letters.
 
 use chronik_client::{Acquire, Client, ShareConsumer};
 
@@ -21,7 +21,7 @@ async fn fail_a_job(node: &crate::node::Node, job: &str) {
     while json_of(node, "group describe workers")["partitions"][0]["lag"] != 0 {
         assert!(
             std::time::Instant::now() < deadline,
-            "the job is not archived"
+            "the job has not failed"
         );
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
@@ -40,7 +40,7 @@ fn findings(node: &crate::node::Node) -> Value {
         json!(["problems", "warnings"].map(|kind| {
             let texts = report[kind].as_array().unwrap().iter();
             texts
-                .filter(|text| text.as_str().unwrap().contains(GROUP))
+                .filter(|text| text.as_str().unwrap().contains("its dead letters"))
                 .collect::<Vec<_>>()
         }))
     };
@@ -50,12 +50,20 @@ fn findings(node: &crate::node::Node) -> Value {
     let page = browser.ok("GET /group?name=workers", json!({}));
     let text = found[0][0].as_str().or_else(|| found[1][0].as_str());
     let expected = text.map(|text| format!("The {text}."));
-    assert_eq!(page["findings"][0]["text"].as_str(), expected.as_deref());
+    let mut texts = page["findings"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|finding| finding["text"].as_str().unwrap());
+    assert_eq!(
+        texts.find(|text| text.contains("its dead letters")),
+        expected.as_deref()
+    );
     found
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed() {
+async fn waiting_letters_are_a_warning_and_refused_ones_a_problem_until_the_cause_is_removed() {
     let dir = data_dir();
     let node = crate::node::Node::start(dir.path());
     let set_topic = |name: &str| {
@@ -72,29 +80,24 @@ async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed
     let printed = set_topic("jobs.dlq");
     assert!(
         printed.contains(&format!(
-            "warning: share group workers will drop {no_prefix}"
+            "warning: share group workers cannot write {no_prefix}"
         )),
         "{printed}"
     );
     assert_eq!(node.command(&["cluster", "status"]).0, Some(0));
 
     fail_a_job(&node, "first\n").await;
-    let problem = format!("share group workers drops {no_prefix}");
-    assert_eq!(findings(&node), json!([[problem], []]));
-    for (words, code) in [
-        (&["cluster", "status"][..], 1),
-        (&["group", "describe", GROUP], 0),
-    ] {
-        let (exit, printed) = node.command(words);
-        assert!(
-            exit == Some(code) && printed.contains(&format!("problem: {problem}")),
-            "{printed}"
-        );
-    }
+    assert_eq!(
+        findings(&node),
+        json!([
+            [],
+            [format!("share group workers cannot write {no_prefix}")]
+        ])
+    );
 
     set_topic("dlq.jobs");
     let warning =
-        "share group workers will drop its dead letters: the topic dlq.jobs does not exist";
+        "share group workers cannot write its dead letters: the topic dlq.jobs does not exist";
     assert_eq!(findings(&node), json!([[], [warning]]));
 
     // A topic limit that is too small is detected only when a dead letter is written.
@@ -102,15 +105,18 @@ async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed
         &format!("topic create dlq.jobs {enabled} --config max.message.bytes=100"),
         "",
     );
-    assert_eq!(findings(&node), json!([[], []]));
-    fail_a_job(&node, "second\n").await;
+    node.wait_for_line("dead_letters_dropped");
     let problem = "share group workers drops its dead letters: the topic dlq.jobs refuses them with MESSAGE_TOO_LARGE";
     assert_eq!(findings(&node), json!([[problem], []]));
+    assert_eq!(node.command(&["cluster", "status"]).0, Some(1));
 
     node.run("config unset --topic dlq.jobs max.message.bytes", "");
-    fail_a_job(&node, "third\n").await;
+    fail_a_job(&node, "second\n").await;
+    let letter = json_of(
+        &node,
+        "consume dlq.jobs --from-beginning --count 1 --timeout 60s",
+    );
     assert_eq!(findings(&node), json!([[], []]));
-    let letter = json_of(&node, "consume dlq.jobs --from-beginning");
     let headers = &letter["headers"];
     assert_eq!(
         json!([
@@ -118,10 +124,10 @@ async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed
             headers["__value_schema_id"],
             headers["trace"]
         ]),
-        json!(["third", "7", null])
+        json!(["second", "7", "1"])
     );
     let browser = Browser::new(&node, &[]);
-    let counts = json!({"delivered": 6, "redelivered": 3, "dead_letters_written": 1, "dead_letters_dropped": 2});
+    let counts = json!({"delivered": 4, "redelivered": 2, "dead_letters_written": 1, "dead_letters_dropped": 1});
     assert_eq!(
         browser.ok("GET /group?name=workers", json!({}))["delivery"],
         counts
@@ -129,4 +135,24 @@ async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed
     let settings = browser.ok("GET /group/share-configs?name=workers", json!({}));
     let topic = json!({"name": "errors.deadletterqueue.topic.name", "value": "dlq.jobs", "source": "group"});
     assert_eq!(settings["items"][1], topic);
+
+    let jobs = browser.ok("POST /group/jobs?name=workers", json!({"failed": true}));
+    assert_eq!(
+        json!([
+            jobs["items"][1]["offset"],
+            jobs["items"][1]["reason"],
+            jobs["complete"]
+        ]),
+        json!([1, "out of attempts", true])
+    );
+    let change = |action: &str, body| {
+        browser.ok(&format!("POST /group/jobs/{action}?name=workers"), body)["jobs"].clone()
+    };
+    assert_eq!(change("discard", json!({"dry_run": true})), 2);
+    assert_eq!(change("retry", json!({"filter": "$offset = 1"})), 1);
+    assert_eq!(change("discard", json!({})), 1);
+    assert_eq!(
+        node.run("consume jobs --share-group workers --count 1", ""),
+        "second\n"
+    );
 }

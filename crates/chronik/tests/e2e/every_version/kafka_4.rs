@@ -41,6 +41,7 @@ pub(super) async fn call_apis(
     })
     .await;
     call_every_version(c, a, covered, |_| m::DescribeShareGroupOffsetsRequest {
+        include_failed_jobs: false,
         groups: vec![
             m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
                 group_id: "share".into(),

@@ -1,5 +1,6 @@
 //! Share groups on real nodes: delivery through a kill, sessions, offsets, dead letters and a failover.
 
+mod failed_jobs;
 mod key_order;
 
 use std::time::Duration;
@@ -178,6 +179,7 @@ async fn progress(connection: &Connection) -> Vec<(i64, i64)> {
         topics: None,
     };
     let request = m::DescribeShareGroupOffsetsRequest {
+        include_failed_jobs: false,
         groups: vec![group],
     };
     let response = connection.call(&request, 1).await.unwrap();
@@ -282,7 +284,7 @@ async fn a_closed_connection_releases_its_records_and_a_reset_reaches_a_loaded_p
 }
 
 #[tokio::test]
-async fn rejected_and_exhausted_records_go_to_the_dead_letter_topic() {
+async fn letters_wait_for_a_missing_topic_and_hold_up_no_job() {
     let dir = data_dir();
     let settings = " share.delivery.count.limit=2 errors.deadletterqueue.topic.name=dlq.jobs \
                     errors.deadletterqueue.copy.record.enable=true";
@@ -290,7 +292,8 @@ async fn rejected_and_exhausted_records_go_to_the_dead_letter_topic() {
     let mut a = Member::join(&connection, &node.kafka, "a").await;
     assert_eq!(a.acquire(3).await, [(0, 2, 1)]);
     assert_eq!(a.acknowledge(&[(0, 0, REJECT)]).await, "NONE");
-    node.wait_for_line("dlq.jobs does not exist");
+    node.wait_for_line("the topic does not exist");
+    assert_eq!(progress(&connection).await, [(1, 9)]);
     create_topic(
         &connection,
         "dlq.jobs",
@@ -303,12 +306,8 @@ async fn rejected_and_exhausted_records_go_to_the_dead_letter_topic() {
     );
     assert_eq!(a.acquire(1).await, [(2, 2, 2)]);
     assert_eq!(a.acknowledge(&[(2, 2, RELEASE)]).await, "NONE");
-    let archived = async {
-        while progress(&connection).await != [(3, 7)] {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(READ_MAX, archived).await.unwrap();
+    assert_eq!(progress(&connection).await, [(3, 7)]);
+    node.run("consume dlq.jobs -o 0 -n 3 --timeout 60s", "");
     let mut letters = Vec::new();
     for record in records_of(&connection, "dlq.jobs").await {
         let values = [record.key, record.value]
@@ -322,13 +321,14 @@ async fn rejected_and_exhausted_records_go_to_the_dead_letter_topic() {
     assert_eq!(
         letters,
         [
+            "key 0 jobs 0 0 queue 1 Offset rejected by client.",
             "key 1 jobs 0 1 queue 1 Offset rejected by client.",
             "key 2 jobs 0 2 queue 2 Offset delivery count exceeded the threshold."
         ]
     );
     assert_eq!(
         node.metric("chronik_share_records_total{event=\"dead_letter_dropped\"}"),
-        1.0
+        0.0
     );
 }
 

@@ -46,7 +46,7 @@ export function ShareDetails({ group }: { group: Group }): JSX.Element {
           <Stat
             label="Dropped letters"
             value={count(delivery?.dead_letters_dropped ?? null)}
-            note="archived without a letter"
+            note="refused by the dead-letter topic"
           />
         </div>
       </Section>

@@ -89,6 +89,22 @@ pub(super) fn add(t: &mut Table, fixture: &Fixture) {
         &[group(Delete)],
         with!(DeleteShareGroupOffsetsRequest { group_id: id() }),
     );
+    t.add(
+        0,
+        &[group(Describe), topic(Describe)],
+        with!(DescribeShareJobsRequest {
+            group_id: id(),
+            topic_name: TOPIC.into()
+        }),
+    );
+    t.add(
+        0,
+        &reads,
+        with!(AlterShareJobsRequest {
+            group_id: id(),
+            topic_name: TOPIC.into()
+        }),
+    );
     let subtopology = with!(streams_group_heartbeat_request::Subtopology {
         source_topics: vec![TOPIC.into()]
     });

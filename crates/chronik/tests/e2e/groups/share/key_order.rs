@@ -103,6 +103,53 @@ async fn a_member_receives_only_its_records_of_a_large_batch() {
 }
 
 #[tokio::test]
+async fn no_offset_that_compaction_has_emptied_is_acquired() {
+    for order in ["key", "off"] {
+        let dir = data_dir();
+        let node = Node::start_with(
+            &dir.path().join("data"),
+            &["--set", "log.cleaner.backoff.ms=50"],
+        );
+        let connection = connect(&node).await;
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("segment.ms", "50"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ];
+        create_topic(&connection, "jobs", &configs).await;
+        node.run(
+            "produce jobs --key-separator :",
+            "a:0\nb:1\na:2\nb:3\nc:4\nb:5\n",
+        );
+        let deadline = std::time::Instant::now() + READ_MAX;
+        while records_of(&connection, "jobs").await[0].offset == 0 {
+            assert!(std::time::Instant::now() < deadline);
+            node.run("produce jobs --key-separator :", "z:6\n");
+        }
+        node.run(&format!("config set --group {GROUP} share.auto.offset.reset=earliest chronik.share.order={order}"), "");
+        let mut a = Member::join(&connection, &node.kafka, "a").await;
+        assert_eq!(a.acquire(3).await, [(2, 2, 1), (4, 5, 1)], "{order}");
+    }
+}
+
+#[tokio::test]
+async fn a_compressed_key_of_200_mib_is_delivered_in_its_order() {
+    let dir = data_dir();
+    let (node, connection) = with_keys(&dir, Codec::None, &[1], "").await;
+    let mut a = Member::join(&connection, &node.kafka, "a").await;
+    assert_eq!(a.acquire(9).await, [(0, 0, 1)]);
+    let mut batch = BatchBuilder::new(Codec::Zstd);
+    for key in [&vec![0; 200 << 20][..], b"2"] {
+        batch.push(recent(), Some(key), None, &[]).unwrap();
+    }
+    assert_eq!(
+        produce(&connection, "jobs", batch.build().unwrap()).await,
+        Some((0, 1))
+    );
+    assert_eq!(a.acquire(9).await, [(1, 2, 1)]);
+}
+
+#[tokio::test]
 async fn a_finding_names_the_record_of_a_key_that_fills_the_window() {
     let dir = data_dir();
     let keys = [&[1][..], &[2; 100], &[3]].concat();
@@ -165,8 +212,8 @@ async fn a_rejected_job_frees_its_key_and_is_redriven_as_often_as_allowed() {
     let mut a = Member::join(&connection, &node.kafka, "a").await;
     assert_eq!(a.acquire(9).await, [(0, 0, 1)]);
     assert_eq!(a.acknowledge(&[(0, 0, REJECT)]).await, "NONE");
-    // The next record of the key comes only once the dead letter is written.
     assert_eq!(a.acquire(9).await, [(1, 1, 1)]);
+    node.run("consume dlq.jobs -o 0 -n 1 --timeout 60s --json", "");
     let expected = json!([{ "topic": "jobs", "records": 1, "partitioner": "keep", "other_groups": ["audit"] }]);
     assert_eq!(redrive()["targets"], expected);
     assert_eq!(redrive()["copied"], 0);
