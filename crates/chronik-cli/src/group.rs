@@ -63,6 +63,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         Some(("delete-offsets", args)) => cluster::run(delete_offsets::run(args)),
         Some(("delete", args)) => cluster::run(delete(args)),
         Some(("jobs", args)) => cluster::run(jobs::list(args)),
+        Some(("retry", args)) if args.get_flag("cancel") => {
+            cluster::run(jobs::change(args, JobAction::CancelRetry))
+        }
         Some(("retry", args)) => cluster::run(jobs::change(args, JobAction::Retry)),
         Some(("discard", args)) => cluster::run(jobs::change(args, JobAction::Discard)),
         _ => unreachable!("clap requires one of the subcommands"),
@@ -104,7 +107,15 @@ async fn delete(args: &ArgMatches) -> Outcome {
             && described.is_share_group()
             && let Ok(positions) = client.group_positions(&described).await
         {
-            undo.add_failed_jobs(&mut effects, name, positions.failed_jobs.values().sum());
+            undo.add_failed_jobs(
+                &mut effects,
+                name,
+                positions
+                    .failed_jobs
+                    .values()
+                    .map(|jobs| jobs.failed + jobs.retrying)
+                    .sum(),
+            );
         }
     }
     guard::before_loss(

@@ -23,6 +23,8 @@ const FETCH_BYTES: i32 = 512 << 10;
 pub enum JobScope {
     /// The failed jobs that are not being retried.
     Failed,
+    /// The failed jobs that are being retried.
+    Retrying,
     /// The failed jobs, and the unfinished ones that the group has reached.
     Open,
     /// Every committed record of the partition.
@@ -53,6 +55,8 @@ pub enum Holdup {
     Key(i64),
     /// Room in the delivery window.
     Window,
+    /// Earlier jobs that are being retried.
+    Retries,
 }
 
 /// One job.
@@ -119,6 +123,7 @@ impl JobState {
             Self::Waiting(Holdup::Window) => {
                 "for earlier jobs, which fill share.partition.max.record.locks".to_owned()
             }
+            Self::Waiting(Holdup::Retries) => "for earlier jobs that are being retried".to_owned(),
             Self::Running(member) => format!("on member {member}"),
             Self::Failed(failure) => {
                 let cause = if failure.is_rejected {
@@ -138,7 +143,7 @@ impl JobState {
     }
 }
 
-/// Reads jobs in ascending order. Each has the state that it had shortly before it is returned.
+/// Reads jobs in ascending order. The states of unfinished jobs are those at [`Self::open`].
 #[derive(Debug)]
 pub struct JobReader {
     client: Client,
@@ -169,7 +174,7 @@ impl JobReader {
         has_records: bool,
     ) -> Result<Self, ClientError> {
         let (mut window, failed) = client.describe_jobs(group, partition, 0).await?;
-        if scope == JobScope::Failed {
+        if matches!(scope, JobScope::Failed | JobScope::Retrying) {
             window.unfinished.clear();
         }
         Ok(Self {
@@ -188,10 +193,27 @@ impl JobReader {
         })
     }
 
+    /// Allows the reader to leave out jobs below an offset. Call it before [`Self::next`].
+    pub const fn start_at(&mut self, offset: i64) {
+        self.at = offset;
+    }
+
     /// Returns the next job.
     pub async fn next(&mut self) -> Result<Option<Job>, ClientError> {
         let (offset, record) = if self.scope == JobScope::All {
-            let Some(record) = self.next_record(Start::Earliest).await? else {
+            // With key order, an earlier job of the window can hold up this one.
+            let first = self
+                .window
+                .unfinished
+                .first()
+                .map_or(self.window.window_end, |jobs| jobs.first_offset)
+                .min(self.at);
+            let start = if first > 0 {
+                Start::Offset(Offset::new(first))
+            } else {
+                Start::Earliest
+            };
+            let Some(record) = self.next_record(start).await? else {
                 return Ok(None);
             };
             self.at = record.offset.get();
@@ -235,7 +257,12 @@ impl JobReader {
             match self.failed.front() {
                 Some((offsets, failure))
                     if offsets.end <= self.at
-                        || failure.is_retrying && self.scope == JobScope::Failed =>
+                        || self.scope
+                            == if failure.is_retrying {
+                                JobScope::Failed
+                            } else {
+                                JobScope::Retrying
+                            } =>
                 {
                     self.failed.pop_front();
                 }
@@ -284,9 +311,13 @@ impl JobReader {
             .front()
             .filter(|(offsets, _)| offsets.contains(&offset))
         {
-            Some((_, failure)) if !failure.is_retrying => {
+            Some((_, failure)) if !failure.is_retrying || self.scope == JobScope::Retrying => {
                 (JobState::Failed(*failure), Some(failure.count))
             }
+            Some(_) if offset < self.window.window_end => (
+                JobState::Waiting(earlier.unwrap_or(Holdup::Retries)),
+                Some(0),
+            ),
             None if offset < self.window.window_end => (JobState::Done, None),
             None if self.window.is_window_full => (
                 JobState::Waiting(earlier.unwrap_or(Holdup::Window)),

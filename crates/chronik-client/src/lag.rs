@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_protocol::FailedCounts;
 use chronik_types::{Offset, PartitionId};
 
 use crate::{GroupMember, GroupOffsets};
@@ -31,8 +32,8 @@ pub struct Positions {
     pub offsets: GroupOffsets,
     /// For a share group, the lags that the brokers report.
     pub share_lags: Option<BTreeMap<NamedPartition, i64>>,
-    /// The number of a share group's failed jobs, in the partitions that have any.
-    pub failed_jobs: BTreeMap<NamedPartition, i64>,
+    /// A share group's failed jobs and those that are being retried, in the partitions that have any.
+    pub failed_jobs: BTreeMap<NamedPartition, FailedCounts>,
 }
 
 impl From<GroupOffsets> for Positions {
@@ -58,8 +59,8 @@ pub struct Progress<'a> {
     pub is_shared: bool,
     /// The lag of a share group, if the brokers report it.
     pub reported_lag: Option<i64>,
-    /// The number of a share group's failed jobs.
-    pub failed_jobs: i64,
+    /// The numbers of a share group's failed jobs.
+    pub jobs: FailedCounts,
     /// The log's bounds, or `None` if the partition does not exist or the user may not describe it.
     pub bounds: Option<LogBounds>,
 }
@@ -118,7 +119,7 @@ pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<
     let progress = |(partition_key, members)| Progress {
         committed: offsets.get(&partition_key).copied(),
         is_shared: share_lags.is_some(),
-        failed_jobs: failed_jobs.get(&partition_key).copied().unwrap_or(0),
+        jobs: failed_jobs.get(&partition_key).copied().unwrap_or_default(),
         reported_lag: share_lags
             .as_ref()
             .and_then(|lags| lags.get(&partition_key).copied()),
@@ -178,7 +179,7 @@ mod tests {
                 committed: committed.map(Offset::new),
                 members: Vec::new(),
                 is_shared: false,
-                failed_jobs: 0,
+                jobs: FailedCounts::default(),
                 reported_lag: None,
                 bounds: Some(bounds(start, end)),
             };

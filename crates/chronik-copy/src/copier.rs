@@ -243,10 +243,7 @@ impl Copier {
         };
         if let Some(destination) = self.destinations.get_mut(&topic)
             && destination.limits.is_compacted
-            && let Route::Redrive {
-                skips_superseded, ..
-            } = self.options.route
-            && (skips_superseded || !self.options.is_forced)
+            && matches!(self.options.route, Route::Redrive { .. })
         {
             destination.letters.add(record);
         }
@@ -258,11 +255,6 @@ impl Copier {
     pub async fn find_superseded(&mut self) -> Result<(), CopyError> {
         for (name, destination) in &mut self.destinations {
             let letters = std::mem::take(&mut destination.letters);
-            let found = Box::pin(letters.superseded(&self.target, name)).await.map_err(|error| {
-                CopyError::Unsafe(format!(
-                    "the compacted topic {name} cannot be read, so a letter might overwrite a newer value: {error}"
-                ))
-            })?;
             let is_skipped = matches!(
                 self.options.route,
                 Route::Redrive {
@@ -270,15 +262,28 @@ impl Copier {
                     ..
                 }
             );
-            if let Some((partition, offset)) = found.iter().min().filter(|_| !is_skipped) {
+            let problem = match Box::pin(letters.superseded(&self.target, name)).await {
+                Ok(found) if is_skipped || found.is_empty() => {
+                    self.superseded.extend(found);
+                    continue;
+                }
+                Ok(found) => format!(
+                    "{} would overwrite a newer value or a deletion in the compacted topic {name}, such as the one at \
+                     offset {} of partition {}",
+                    counted(found.len(), "letter"),
+                    found[0].1,
+                    found[0].0
+                ),
+                Err(error) => format!(
+                    "a letter might overwrite a newer value in the compacted topic {name}, which cannot be read: {error}"
+                ),
+            };
+            if !self.options.is_forced {
                 return Err(CopyError::Unsafe(format!(
-                    "{} would overwrite a newer value or a deletion in the compacted topic {name}, first the one at \
-                     offset {offset} of partition {partition}. Pass --skip-superseded to send only the others, or \
-                     --force to overwrite",
-                    counted(found.len(), "letter")
+                    "{problem}. Pass --skip-superseded to send only the safe letters, or --force to overwrite"
                 )));
             }
-            self.superseded.extend(found);
+            self.warnings.push(problem);
         }
         Ok(())
     }

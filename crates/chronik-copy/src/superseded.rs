@@ -53,19 +53,23 @@ impl Letters {
             return Ok(Vec::new());
         }
         let described = client.topic(topic, IfMissing::Fail).await?;
-        let ranges = described.partitions.keys().map(|partition| PartitionRange {
+        let range = |partition, start| PartitionRange {
             topic: topic.to_owned(),
-            partition: *partition,
-            start: Start::Earliest,
+            partition,
+            start,
             stop: Stop::HighWatermark,
-        });
+        };
+        let ranges = described
+            .partitions
+            .keys()
+            .map(|partition| range(*partition, Start::Earliest));
         let options = FetcherOptions {
             isolation: IsolationLevel::ReadCommitted,
             max_bytes: 8 << 20,
             ..FetcherOptions::default()
         };
         let mut fetcher =
-            Fetcher::open(client.clone(), &ranges.collect::<Vec<_>>(), options).await?;
+            Fetcher::open(client.clone(), &ranges.collect::<Vec<_>>(), options.clone()).await?;
         while let Some(record) = fetcher.next().await? {
             // A key is in several partitions if the topic has grown.
             if let Some(key) = self.0.get_mut(&hash(record.key.as_ref()))
@@ -78,6 +82,24 @@ impl Letters {
                     record.timestamp,
                     hash(record.value.as_ref()),
                 ));
+            }
+        }
+        // An open transaction hides the later records. Any of them may be a newer value.
+        let hidden = described.partitions.keys().filter_map(|partition| {
+            Some(range(
+                *partition,
+                Start::Offset(fetcher.position(topic, *partition)?),
+            ))
+        });
+        let hidden: Vec<_> = hidden.collect();
+        let options = FetcherOptions {
+            isolation: IsolationLevel::ReadUncommitted,
+            ..options
+        };
+        let mut fetcher = Fetcher::open(client.clone(), &hidden, options).await?;
+        while let Some(record) = fetcher.next().await? {
+            if let Some(key) = self.0.get_mut(&hash(record.key.as_ref())) {
+                key.current = None;
             }
         }
         let superseded = self.0.into_values().flat_map(|key| {

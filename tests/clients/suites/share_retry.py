@@ -75,9 +75,7 @@ def fails_and_is_retried(context, start_worker, order):
         restart(killed)
         for node in (1, 2, 3):
             nodes.kill(node)
-        for node in (1, 2):
-            nodes.start(node)
-        restart(3)
+            restart(node)
         assert (found := states()) == dict.fromkeys(BROKEN, "failed"), found
         worker.is_fixed = True
         assert json.loads(chronik(context, "group", "retry", "jobs", "--json"))["jobs"] == len(BROKEN)

@@ -78,6 +78,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             offsets
                 .keys()
                 .filter_map(|partition| failed_jobs.get(partition))
+                .map(|jobs| jobs.failed + jobs.retrying)
                 .sum(),
         );
         guard::before_loss(args, &effects, (Loss::Intended, Some(&undo)), "delete them")?;

@@ -168,7 +168,7 @@ fn as_json<'a>(described: &'a DescribedGroup, shown: &'a Shown<'_>) -> json::Gro
         lag: row.lag(),
         lag_ms: shown.insight.lag_ms(row),
         lost: shown.insight.lost(row),
-        failed_jobs: row.is_shared.then_some(row.failed_jobs),
+        failed_jobs: row.is_shared.then_some(row.jobs.failed),
         member: row.members.first().map(|member| &member.id),
         members: member_ids(row),
     };
@@ -324,7 +324,7 @@ fn member_ids<'a>(row: &Progress<'a>) -> Vec<&'a str> {
 
 fn table_of_partitions(rows: &[Progress<'_>], insight: &GroupInsight, is_shared: bool) -> String {
     let has_losses = rows.iter().any(|row| insight.lost(row) > 0);
-    let has_failed = rows.iter().any(|row| row.failed_jobs > 0);
+    let has_failed = rows.iter().any(|row| row.jobs.failed > 0);
     let rows = rows.iter().map(|row| {
         let number = |offset: Option<Offset>| offset.map(|offset| offset.to_string());
         let mut cells = vec![
@@ -335,7 +335,7 @@ fn table_of_partitions(rows: &[Progress<'_>], insight: &GroupInsight, is_shared:
             or_dash(row.lag().map(|lag| lag.to_string())),
             or_dash((!row.members.is_empty()).then(|| member_ids(row).join(","))),
         ];
-        cells.splice(5..5, has_failed.then(|| row.failed_jobs.to_string()));
+        cells.splice(5..5, has_failed.then(|| row.jobs.failed.to_string()));
         cells.splice(5..5, has_losses.then(|| insight.lost(row).to_string()));
         cells
     });
@@ -392,7 +392,7 @@ mod tests {
             committed: committed.map(Offset::new),
             members: Vec::new(),
             is_shared: false,
-            failed_jobs: 0,
+            jobs: chronik_protocol::FailedCounts::default(),
             reported_lag: None,
             bounds: Some(LogBounds {
                 start: None,

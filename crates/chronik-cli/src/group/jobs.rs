@@ -17,7 +17,7 @@ use crate::args::{flag, option, value};
 use crate::consume::selection::{Selection, encoding_option, filter_option};
 use crate::guard::{self, Loss};
 use crate::output::{Output, note, table};
-use crate::{Failure, Outcome, cluster, failure};
+use crate::{Failure, Outcome, cluster, failure, usage};
 
 /// The most characters of a key that are shown.
 const KEY_CHARS_MAX: usize = 200;
@@ -36,6 +36,7 @@ pub(super) fn commands() -> [Command; 3] {
         with_selection(Command::new("retry"))
             .about("Deliver the failed jobs of a share group again, to that group alone")
             .after_help("Example: chronik group retry billing --filter 'country = \"CH\"'")
+            .arg(flag("cancel", "Take back a retry: its jobs that have not run yet count as failed again"))
             .arg(dry_run()),
         with_selection(Command::new("discard"))
             .about("Give up the failed jobs of a share group; their records stay in the topic")
@@ -133,8 +134,12 @@ impl<'a> Jobs<'a> {
                 )));
             }
         }
+        // One partition is always asked, so that a cluster that keeps no failed jobs says so.
+        let first = partitions.first().cloned();
         partitions.retain(|partition| {
-            scope != JobScope::Failed || positions.failed_jobs.contains_key(partition)
+            matches!(scope, JobScope::Open | JobScope::All)
+                || positions.failed_jobs.contains_key(partition)
+                || Some(partition) == first.as_ref()
         });
         let mut selection = Selection::new(args);
         selection.decode_for_matching(args, target);
@@ -154,9 +159,11 @@ impl<'a> Jobs<'a> {
         scope: JobScope,
         has_records: bool,
     ) -> Result<JobReader, Failure> {
-        JobReader::open(&self.client, &self.group, partition, scope, has_records)
-            .await
-            .map_err(cluster::explain)
+        let reader =
+            JobReader::open(&self.client, &self.group, partition, scope, has_records).await;
+        let mut reader = reader.map_err(cluster::explain)?;
+        reader.start_at(self.args.get_one("offset").copied().unwrap_or(0));
+        Ok(reader)
     }
 
     async fn next(&mut self, reader: &mut JobReader) -> Result<Option<Job>, Failure> {
@@ -284,12 +291,29 @@ fn as_json((topic, partition): &NamedPartition, job: &Job, has_members: bool) ->
 }
 
 pub(super) async fn change(args: &ArgMatches, action: JobAction) -> Outcome {
-    let mut jobs = Jobs::open(args, JobScope::Failed).await?;
+    for id in ["filter", "search"] {
+        if args
+            .get_raw(id)
+            .into_iter()
+            .flatten()
+            .any(|text| text.to_string_lossy().trim().is_empty())
+        {
+            return Err(usage(format!(
+                "--{id} is empty; leave it out to select all failed jobs"
+            )));
+        }
+    }
+    let scope = if action == JobAction::CancelRetry {
+        JobScope::Retrying
+    } else {
+        JobScope::Failed
+    };
+    let mut jobs = Jobs::open(args, scope).await?;
     let mut selected: Vec<(NamedPartition, Vec<FailedRange>)> = Vec::new();
     let mut count = 0;
     for partition in std::mem::take(&mut jobs.partitions) {
         let mut reader = jobs
-            .reader(&partition, JobScope::Failed, !jobs.selection.selects_all())
+            .reader(&partition, scope, !jobs.selection.selects_all())
             .await?;
         let mut ranges = Vec::new();
         while let Some(job) = Box::pin(jobs.next(&mut reader)).await? {
@@ -334,6 +358,8 @@ pub(super) async fn change(args: &ArgMatches, action: JobAction) -> Outcome {
             _ if count == 0 => format!("no failed job of group {group} matches"),
             (JobAction::Discard, true) => format!("would discard {what}"),
             (JobAction::Discard, false) => format!("discarded {what}"),
+            (JobAction::CancelRetry, true) => format!("would cancel the retry of {what}"),
+            (JobAction::CancelRetry, false) => format!("cancelled the retry of {what}"),
             (_, true) => format!("would retry {what}"),
             (_, false) if jobs.has_members => format!("retrying {what}"),
             (_, false) => format!("retrying {what}, as soon as it has members"),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
-use chronik_protocol::{ApiKey, Str};
+use chronik_protocol::{ApiKey, FailedCounts, Str};
 use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, Offset, PartitionId};
 
 use super::admin::first;
@@ -189,8 +189,13 @@ pub(super) fn positions(
             if part.lag >= 0 {
                 lags.insert(partition_key.clone(), part.lag);
             }
-            if part.failed_jobs > 0 {
-                failed_jobs.insert(partition_key.clone(), part.failed_jobs);
+            if part.failed_jobs > 0 || part.retrying_jobs > 0 {
+                let counts = FailedCounts {
+                    failed: part.failed_jobs,
+                    retrying: part.retrying_jobs,
+                    letters: 0,
+                };
+                failed_jobs.insert(partition_key.clone(), counts);
             }
             if part.start_offset >= 0 {
                 offsets.insert(partition_key, Offset::new(part.start_offset));

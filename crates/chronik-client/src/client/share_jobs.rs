@@ -22,6 +22,8 @@ pub enum JobAction {
     Discard = 1,
     /// Add them, from a backup or from another topic.
     Restore = 2,
+    /// Take back their retry.
+    CancelRetry = 3,
 }
 
 impl Client {

@@ -500,6 +500,7 @@ const group = object({
       high_watermark: maybeInteger,
       lag: maybeInteger,
       lost: about("The most records that were deleted before the group had read them.", integer),
+      retrying_jobs: about("The failed jobs that are being retried. They count as lag.", integer),
       failed_jobs: about("The failed jobs of a share group.", integer),
       lag_ms: about(
         "The age of the first unread record, for the 64 partitions with the most lag. Needs Read.",

@@ -348,6 +348,13 @@ impl Delivery {
             .first_key_value()
             .map_or(self.end, |(first, _)| *first);
         if log_start.get() > first {
+            // The trash may bring the records back, so their retries become failed jobs again.
+            let retries = self
+                .overlapping(first..log_start.get())
+                .filter(|(_, run)| run.is_retry && run.state == State::Available);
+            for offsets in retries.map(|(offsets, _)| offsets).collect::<Vec<_>>() {
+                self.cancel_retries(offsets, usize::MAX);
+            }
             self.skip_missing(first..log_start.get());
             self.normalize();
         }

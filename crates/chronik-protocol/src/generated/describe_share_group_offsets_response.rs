@@ -127,6 +127,8 @@ pub struct DescribeShareGroupOffsetsResponsePartition {
     pub error_message: Option<Str>,
     /// v1+, tag 10000
     pub failed_jobs: i64,
+    /// v1+, tag 10001
+    pub retrying_jobs: i64,
 }
 
 impl Default for DescribeShareGroupOffsetsResponsePartition {
@@ -139,6 +141,7 @@ impl Default for DescribeShareGroupOffsetsResponsePartition {
             error_code: 0,
             error_message: None,
             failed_jobs: 0,
+            retrying_jobs: 0,
         }
     }
 }
@@ -158,6 +161,7 @@ impl Wire for DescribeShareGroupOffsetsResponsePartition {
         m.error_message = d.read()?;
         d.tags(true, |d, tag| match tag {
             10000 if v >= 1 => d.tagged(&mut m.failed_jobs),
+            10001 if v >= 1 => d.tagged(&mut m.retrying_jobs),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -175,6 +179,9 @@ impl Wire for DescribeShareGroupOffsetsResponsePartition {
         let tags = e.begin_tags(true);
         if v >= 1 && self.failed_jobs != 0 {
             e.tagged(tags, 10000, &self.failed_jobs)?;
+        }
+        if v >= 1 && self.retrying_jobs != 0 {
+            e.tagged(tags, 10001, &self.retrying_jobs)?;
         }
         Ok(())
     }

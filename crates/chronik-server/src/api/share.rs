@@ -212,6 +212,12 @@ impl<'a> Exchange<'a> {
                 continue;
             };
             if let (Err(code), true) = (outcome, unsaved.has_acknowledgements) {
+                // Clients treat GROUP_MAX_SIZE_REACHED as fatal.
+                let code = if code == ErrorCode::GroupMaxSizeReached {
+                    ErrorCode::CoordinatorNotAvailable
+                } else {
+                    code
+                };
                 result.acknowledge_error = Some(code.into());
             }
             let is_lost = outcome.is_err() || !has_session;

@@ -61,15 +61,22 @@ impl Shares {
         group: &ShareGroup,
         partition: &SharePartition,
     ) -> bool {
-        let letters = partition.dead_letters(LETTERS_MAX);
+        let mut letters = partition.dead_letters(LETTERS_MAX);
         if letters.is_empty() || !partition.is_current() {
             return false;
         }
         let id = group.id.as_str();
         let config = group.config(&self.node);
-        let written = self
-            .try_dead_letters(id, &config, &partition.log, &letters)
-            .await;
+        let written = loop {
+            match self
+                .try_dead_letters(id, &config, &partition.log, &letters)
+                .await
+            {
+                // Only a letter that is refused alone is dropped.
+                Err(Unwritten::Refused(_)) if letters.len() > 1 => letters.truncate(1),
+                written => break written,
+            }
+        };
         let fault = match written {
             Ok(written) => {
                 count(&self.counters.dead_letters_written, written);
@@ -81,6 +88,8 @@ impl Shares {
                 return true;
             }
             Err(Unwritten::Later(code)) => return self.delay_letters(id, code.name()),
+            // Without failed jobs, the records would wait in the window and stop their partition.
+            Err(Unwritten::Misconfigured(fault)) if !config.delivery.keeps_failed_jobs => fault,
             Err(Unwritten::Misconfigured(fault)) => {
                 return self.delay_letters(id, &format!("the topic {fault}"));
             }

@@ -231,7 +231,10 @@ impl Shares {
                     }
                     Err(_) => partition.close(),
                 }
-                saved.push(result.map(drop).map_err(|_| ErrorCode::NotLeaderOrFollower));
+                saved.push(result.map(drop).map_err(|code| match code {
+                    ErrorCode::GroupMaxSizeReached => code,
+                    _ => ErrorCode::NotLeaderOrFollower,
+                }));
             }
         }
         saved.resize(partitions.len(), Err(ErrorCode::CoordinatorNotAvailable));

@@ -38,7 +38,8 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
             "lag": row.unread(),
             "lag_ms": insight.lag_ms(row),
             "lost": insight.lost(row),
-            "failed_jobs": row.failed_jobs,
+            "failed_jobs": row.jobs.failed,
+            "retrying_jobs": row.jobs.retrying,
             "member_id": row.members.first().map(|member| &member.id),
             "member_ids": row.members.iter().map(|member| &*member.id).collect::<Value>(),
         })

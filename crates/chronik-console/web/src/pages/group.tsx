@@ -45,7 +45,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
     location.hash = href(["groups"]);
     return `Deleted group ${name}`;
   };
-  const failed = sum(group?.partitions ?? [], (row) => row.failed_jobs);
+  const failed = sum(group?.partitions ?? [], (row) => row.failed_jobs + row.retrying_jobs);
   const kind = group && (KINDS[group.type] ?? group.protocol_type);
   const about = group && [kind, group.protocol, `coordinated by node ${group.coordinator}`].filter(Boolean).join(" · ");
   return (

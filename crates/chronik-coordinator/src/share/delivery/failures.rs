@@ -32,7 +32,9 @@ pub struct DeadLetter {
 pub enum JobChange {
     /// Deliver them again, with fresh attempts.
     Retry,
-    /// Forget them.
+    /// Take back their retry. A delivery in progress goes on.
+    CancelRetry,
+    /// Forget them, unless they are being retried.
     Discard,
     /// Add them, from a backup or from another topic.
     Restore(Failure),
@@ -99,7 +101,7 @@ impl Delivery {
     /// Puts the oldest retried jobs into the window. A job that the group has yet to reach, because its offsets were
     /// reset, is delivered in its turn instead.
     fn admit_retries(&mut self) {
-        if !self.may_have_retries || self.retries > RETRIES_MAX / 2 {
+        if !self.may_have_retries || self.retries >= RETRIES_MAX || !self.has_room_for_changes() {
             return;
         }
         let offsets = self
@@ -128,8 +130,8 @@ impl Delivery {
         self.normalize();
     }
 
-    /// Applies an operator's change to the failed jobs at these offsets. Jobs that are being retried are left alone.
-    /// Returns the offset up to which the change is applied; the rest must wait for a save.
+    /// Applies an operator's change to the failed jobs at these offsets.
+    /// Returns the offset up to which it is applied. If that is their first, the rest must wait for a save.
     pub fn change_failed(&mut self, offsets: Range<i64>, change: JobChange) -> i64 {
         let room = UNSAVED_PAGES_MAX.saturating_sub(self.unsaved_pages.len());
         let (pages, end) = match change {
@@ -143,15 +145,40 @@ impl Delivery {
             JobChange::Discard => self.failed.update(offsets, room, |failure| {
                 failure.is_retrying.then_some(failure)
             }),
-            JobChange::Restore(_) if self.failed.ranges(offsets.clone()).next().is_some() => {
-                return offsets.end;
+            JobChange::CancelRetry => {
+                let end = self.cancel_retries(offsets, room);
+                self.normalize();
+                return end;
             }
             JobChange::Restore(failure) => {
-                (self.failed.insert((offsets.clone(), failure)), offsets.end)
+                // A job that is already there keeps its state, so that a restore can be repeated.
+                let known = self.failed.ranges(offsets.clone()).next();
+                let known = known.map_or(offsets.end..offsets.end, |(known, _)| known);
+                (
+                    self.failed.insert((offsets.start..known.start, failure)),
+                    known.end,
+                )
             }
         };
         self.note_changed(pages);
         self.may_have_retries = true;
+        end
+    }
+
+    /// Returns the offset up to which the retries are cancelled. The caller normalizes the window.
+    pub(super) fn cancel_retries(&mut self, offsets: Range<i64>, pages_max: usize) -> i64 {
+        let (pages, end) = self.failed.update(offsets.clone(), pages_max, |failure| {
+            Some(Failure {
+                is_retrying: false,
+                ..failure
+            })
+        });
+        self.note_changed(pages);
+        for run in self.runs_in(offsets.start..end) {
+            if run.is_retry && matches!(run.state, State::Available | State::Waiting { .. }) {
+                run.state = State::Finished;
+            }
+        }
         end
     }
 

@@ -113,21 +113,23 @@ async fn describe(
                 .get()
                 .saturating_add(offset.finished)
                 .max(bounds.start.get());
-            let retrying = offset.failed.counts_from(bounds.start.get()).retrying;
+            // Retried jobs from `next` on are already counted.
+            let retrying = offset.failed.counts_from(bounds.start.get()).retrying
+                - offset.failed.counts_from(next).retrying;
             bounds.end.get().saturating_sub(next).max(0) + retrying
         });
-        let failed_jobs = offset.filter(|_| includes_failed_jobs).map_or(0, |offset| {
-            offset
-                .failed
-                .counts_from(bounds.get(&key).map_or(0, |bounds| bounds.start.get()))
-                .failed
-        });
+        let log_start = bounds.get(&key).map_or(0, |bounds| bounds.start.get());
+        let jobs = offset
+            .filter(|_| includes_failed_jobs)
+            .map(|offset| offset.failed.counts_from(log_start))
+            .unwrap_or_default();
         DescribedPartition {
             partition_index,
             start_offset: offset.map_or(-1, |offset| offset.start.get()),
             leader_epoch: offset.map_or(0, |offset| offset.leader_epoch),
             lag: lag.unwrap_or(-1),
-            failed_jobs,
+            failed_jobs: jobs.failed,
+            retrying_jobs: jobs.retrying,
             ..DescribedPartition::default()
         }
     };

@@ -23,6 +23,7 @@ use crate::share::SharePartition;
 const RETRY: i8 = 0;
 const DISCARD: i8 = 1;
 const RESTORE: i8 = 2;
+const CANCEL_RETRY: i8 = 3;
 
 /// Returns a group's state for a partition, after the coordinator has confirmed that it is current.
 async fn current_state(
@@ -67,8 +68,11 @@ async fn current_state(
         .last_loaded(log.key())
         .ok_or(ErrorCode::CoordinatorNotAvailable)?;
     partition.touch(&node.shares, &config);
-    node.shares.save_one(&group.id, &partition).await?;
-    Ok(partition)
+    match node.shares.save_one(&group.id, &partition).await {
+        // A coordinator that is out of memory has still accepted this node as the owner, and a discard is the remedy.
+        Ok(()) | Err(ErrorCode::GroupMaxSizeReached) => Ok(partition),
+        Err(code) => Err(code.into()),
+    }
 }
 
 pub(in crate::api) struct DescribeShareJobs;
@@ -139,6 +143,7 @@ async fn alter(context: &Context, request: AlterShareJobsRequest) -> Result<i64,
         RETRY => "retry",
         DISCARD => "discard",
         RESTORE => "restore",
+        CANCEL_RETRY => "cancel the retry of",
         _ => {
             return Err(Refusal::new(
                 ErrorCode::InvalidRequest,
@@ -154,6 +159,7 @@ async fn alter(context: &Context, request: AlterShareJobsRequest) -> Result<i64,
         let change = match action {
             RETRY => JobChange::Retry,
             DISCARD => JobChange::Discard,
+            CANCEL_RETRY => JobChange::CancelRetry,
             _ => JobChange::Restore(failure),
         };
         (offsets.start..offsets.end.min(log_end), change)

@@ -55,7 +55,9 @@ impl SharePartition {
             let done = self.change(shares, |delivery, _| {
                 let before = delivery.failed().counts();
                 let done = changes.iter_mut().position(|(offsets, change)| {
-                    offsets.start = delivery.change_failed(offsets.clone(), *change);
+                    while !offsets.is_empty() && delivery.has_room_for_changes() {
+                        offsets.start = delivery.change_failed(offsets.clone(), *change);
+                    }
                     !offsets.is_empty()
                 });
                 changed += (delivery.failed().counts().failed - before.failed).abs();

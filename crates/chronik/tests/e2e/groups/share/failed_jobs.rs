@@ -108,7 +108,14 @@ async fn failed_jobs_survive_a_kill_and_are_retried_or_discarded_by_their_group_
         "no failed job of group queue matches\n"
     );
     node.run("group discard queue --topic jobs:0 --offset 5 --yes", "");
+    assert!(
+        node.command(&["group", "discard", GROUP, "--filter", "", "--yes"])
+            .1
+            .contains("--filter is empty")
+    );
+    node.run("group retry queue --topic jobs --offset 1", "");
     node.run("topic trim jobs --offset 3 --yes", "");
+    assert_eq!(a.send(a.request(&[], 9)).await.1, []);
     assert_eq!(listed(&node, " --failed"), ["3 failed rejected"]);
     await_status(&node, "1 failed job in jobs", true).await;
     node.run("undo topic jobs --yes", "");
@@ -252,14 +259,25 @@ async fn a_promotion_moves_the_failed_jobs() {
         "NONE"
     );
     assert_eq!(heartbeat(&connection, "a", -1).await.error_code, 0);
+    source.run("group retry queue", "");
+    assert!(
+        source
+            .command(&["group", "delete", GROUP])
+            .1
+            .contains("this discards 1 failed job")
+    );
     let target = start(&other);
     target.run(
         &format!("migrate copy jobs --once --from {}", source.kafka),
         "",
     );
     target.run(
-        &format!("migrate promote jobs --quiet 200ms --from {}", source.kafka),
+        &format!("migrate promote jobs --idle 200ms --from {}", source.kafka),
         "",
+    );
+    assert_eq!(
+        target.run("group retry queue --cancel", ""),
+        "cancelled the retry of 1 failed job of group queue\n"
     );
     assert_eq!(listed(&target, " --failed"), ["9 failed rejected"]);
 }
