@@ -144,8 +144,8 @@ impl ShareGroup {
         self.state_bytes
     }
 
-    /// Collects tombstones for the parts of the chosen partitions. Returns false if they fill the batch: the caller must
-    /// then keep the snapshots, and let the client send its request again.
+    /// Collects tombstones for the parts of the chosen partitions. Returns false if they fill the batch: the caller
+    /// must then keep the snapshots, and let the client send its request again.
     pub(crate) fn delete_parts(
         &self,
         shared: &mut Shared,

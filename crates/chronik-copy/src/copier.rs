@@ -275,7 +275,7 @@ impl Copier {
                     found[0].0
                 ),
                 Err(error) => format!(
-                    "a letter might overwrite a newer value in the compacted topic {name}, which cannot be read: {error}"
+                    "a letter might overwrite a newer value in {name}, which cannot be read: {error}"
                 ),
             };
             if !self.options.is_forced {

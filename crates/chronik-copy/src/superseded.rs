@@ -1,7 +1,7 @@
 //! Finds the dead letters that would change a key of a compacted topic.
 //!
-//! A letter is safe only if its key still has the letter's value. Any other would replace a newer value, revive a deleted
-//! key, or delete a live one. Out of scope: a key that changes while the redrive runs.
+//! A letter is safe only if its key still has the letter's value. Any other would replace a newer value, revive a
+//! deleted key, or delete a live one. Out of scope: a key that changes while the redrive runs.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};

@@ -242,7 +242,8 @@ impl Endpoint {
         Ok(found)
     }
 
-    /// Gives this cluster the failed jobs that the share groups have in `from`. They must have their start offsets here.
+    /// Gives this cluster the failed jobs that the share groups have in `from`. They must have their start offsets
+    /// here.
     pub(crate) async fn copy_failed_jobs(&self, from: &Self, groups: &Groups) -> Result<(), Error> {
         for (name, partition) in from.with_failed_jobs(groups).await? {
             let jobs = from

@@ -119,7 +119,8 @@ impl FailedPage {
 
     /// Encodes ascending ranges, none of which is empty or begins before `name`.
     pub fn of(name: i64, ranges: &[FailedRange]) -> Self {
-        let (mut end, mut seconds) = (name, 0_i64);
+        let mut end = name;
+        let mut seconds = 0_i64;
         let bytes = pack_varints(ranges.iter().flat_map(|(offsets, failure)| {
             let flags = i64::from(failure.is_rejected)
                 + 2 * i64::from(failure.is_retrying)
@@ -147,7 +148,8 @@ fn decode(name: i64, bytes: &[u8]) -> Option<Vec<FailedRange>> {
     let (ranges, []) = numbers.as_chunks() else {
         return None;
     };
-    let (mut end, mut at_seconds) = (name, 0_i64);
+    let mut end = name;
+    let mut at_seconds = 0_i64;
     let ranges = ranges.iter().map(|&[distance, length, state, seconds]| {
         let start = end
             .checked_add(distance)

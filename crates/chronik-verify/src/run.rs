@@ -298,12 +298,10 @@ impl Run {
                 let stop = stop.subscribe();
                 members.spawn(async move { group.run_member(consumer, lifetime, stop).await });
             }
-            let (group, client, workload, stop) = (
-                Arc::clone(group),
-                self.connect().await?,
-                self.workload.clone(),
-                stop.subscribe(),
-            );
+            let group = Arc::clone(group);
+            let client = self.connect().await?;
+            let workload = self.workload.clone();
+            let stop = stop.subscribe();
             members.spawn(async move { group.change_failed_jobs(client, workload, stop).await });
         }
         Ok(members)

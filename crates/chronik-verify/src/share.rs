@@ -4,8 +4,8 @@
 //! records of each poll before it begins the next poll. A fetch therefore never begins before the poll that returns its
 //! records.
 //!
-//! If the cluster keeps failed jobs, the members also reject some records once, and those are retried or discarded. Every
-//! job must end accepted, failed or discarded (I28).
+//! If the cluster keeps failed jobs, the members also reject some records once, and those are retried or discarded.
+//! Every job must end accepted, failed or discarded (I28).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -266,7 +266,8 @@ impl ShareGroup {
             let Some((last, others)) = records.split_last() else {
                 return;
             };
-            let (progress, offset) = (all.entry(last.partition).or_default(), last.offset.get());
+            let progress = all.entry(last.partition).or_default();
+            let offset = last.offset.get();
             let may_reject = self.keeps_failed_jobs.load(Ordering::Relaxed)
                 && offset % RELEASE_EVERY == REJECT_REMAINDER;
             rejected = (may_reject && progress.rejected.insert(offset)).then_some(last);

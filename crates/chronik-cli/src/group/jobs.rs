@@ -28,11 +28,15 @@ pub(super) fn commands() -> [Command; 3] {
         with_selection(Command::new("jobs"))
             .about("List the unfinished and failed jobs of a share group")
             .after_help(
-                "With --key or --filter, and without --failed, the whole topic is searched, so done jobs are listed too.\n\n\
+                "Without --failed, --key and --filter search the whole topic, and list done jobs too.\n\n\
                  Examples:\n  chronik group jobs billing --failed\n  chronik group jobs billing --key 4711",
             )
             .arg(flag("failed", "List only the failed jobs"))
-            .arg(option("count", "N", "List at most this many jobs").default_value("1000").value_parser(clap::value_parser!(usize))),
+            .arg(
+                option("count", "N", "List at most this many jobs")
+                    .default_value("1000")
+                    .value_parser(clap::value_parser!(usize)),
+            ),
         with_selection(Command::new("retry"))
             .about("Deliver the failed jobs of a share group again, to that group alone")
             .after_help("Example: chronik group retry billing --filter 'country = \"CH\"'")
@@ -118,7 +122,7 @@ impl<'a> Jobs<'a> {
         }
         if !described.is_share_group() {
             return Err(failure(format!(
-                "group {group} is not a share group, so it has offsets instead of jobs: see `chronik group describe {}`",
+                "group {group} is not a share group, so it has no jobs: see `chronik group describe {}`",
                 shell_word(&group)
             )));
         }

@@ -67,7 +67,8 @@ impl Client {
         group: &str,
         partition: &NamedPartition,
     ) -> Result<Vec<FailedRange>, ClientError> {
-        let (mut all, mut from) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut from = 0;
         while from >= 0 {
             let (response, failed) = self.describe_jobs(group, partition, from).await?;
             all.extend(failed);

@@ -205,17 +205,29 @@ mod tests {
     proptest! {
         #[test]
         fn the_changed_pages_alone_keep_a_copy_equal_to_a_map_of_offsets(
-            steps in prop::collection::vec((0..4_u8, 0..600_i64, prop_oneof![9 => 1..3_i64, 1 => 1..200_i64], 0..9_i16), 0..400),
+            steps in prop::collection::vec(
+                (0..4_u8, 0..600_i64, prop_oneof![9 => 1..3_i64, 1 => 1..200_i64], 0..9_i16),
+                0..400,
+            ),
         ) {
-            let (mut jobs, mut copy, mut model) = (FailedJobs::default(), FailedJobs::default(), BTreeMap::new());
+            let mut jobs = FailedJobs::default();
+            let mut copy = FailedJobs::default();
+            let mut model = BTreeMap::new();
             for (action, first, length, count) in steps {
                 let offsets = first..first + length;
                 let changed = if action > 0 {
-                    let failure = Failure { count, at_seconds: first, is_rejected: count > 4, is_retrying: action == 1, needs_letter: action == 2 };
+                    let failure = Failure {
+                        count,
+                        at_seconds: first,
+                        is_rejected: count > 4,
+                        is_retrying: action == 1,
+                        needs_letter: action == 2,
+                    };
                     model.extend(offsets.clone().map(|offset| (offset, failure)));
                     jobs.insert((offsets, failure))
                 } else {
-                    let (changed, end) = jobs.update(offsets, 2, |failure| Some(failure).filter(|_| failure.count > count));
+                    let keep = |failure: Failure| Some(failure).filter(|_| failure.count > count);
+                    let (changed, end) = jobs.update(offsets, 2, keep);
                     model.retain(|offset, failure| !(first..end).contains(offset) || failure.count > count);
                     changed
                 };
@@ -224,7 +236,8 @@ mod tests {
                 }
             }
             prop_assert_eq!(&copy, &jobs);
-            let found = jobs.ranges(0..i64::MAX).flat_map(|(offsets, failure)| offsets.map(move |offset| (offset, failure)));
+            let found = jobs.ranges(0..i64::MAX);
+            let found = found.flat_map(|(offsets, failure)| offsets.map(move |offset| (offset, failure)));
             prop_assert!(found.eq(model.clone()));
             let kept = model.range(300..).map(|(offset, failure)| (*offset..offset + 1, *failure));
             prop_assert_eq!(jobs.counts_from(300), FailedCounts::of(kept));

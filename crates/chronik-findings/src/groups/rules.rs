@@ -101,7 +101,8 @@ fn failed_jobs(group: &GroupSample) -> Option<Finding> {
     (jobs > 0 && !group.name.starts_with("chronik-verify-")).then(|| {
         let subject = Subject::Group(group.name.clone());
         let most = if of_topic(topic) < jobs { ", most of them" } else { "" };
-        let cause = format!("share {subject} has {jobs} failed job{}{most} in {}", if jobs == 1 { "" } else { "s" }, topic.name);
+        let plural = if jobs == 1 { "" } else { "s" };
+        let cause = format!("share {subject} has {jobs} failed job{plural}{most} in {}", topic.name);
         let name = argument(&group.name);
         let remedy = format!(
             "list them with `chronik group jobs {name} --failed`; when the cause is fixed, run `chronik group retry \

@@ -135,7 +135,8 @@ impl UnpackedBatch {
     pub fn offsets_with_records(&self, offsets: Range<i64>) -> impl Iterator<Item = Range<i64>> {
         let mut rest = self.records_in(offsets);
         std::iter::from_fn(move || {
-            let (first, last) = (rest.first()?.offset, rest.last()?.offset);
+            let first = rest.first()?.offset;
+            let last = rest.last()?.offset;
             let length = if usize::try_from(last - first) == Ok(rest.len() - 1) {
                 rest.len()
             } else {
@@ -215,7 +216,9 @@ mod tests {
             let batch = retain(&builder.build().unwrap(), None, CodecLimits::NONE, keep)
                 .unwrap()
                 .unwrap();
-            let (mut offset, mut sections, mut selected) = (40, 0, Vec::new());
+            let mut offset = 40;
+            let mut sections = 0;
+            let mut selected = Vec::new();
             while offset < 140 {
                 let section = UnpackedBatch::read(&batch, offset, 1000, CodecLimits::NONE).unwrap();
                 assert_eq!(section.offsets.start, offset);

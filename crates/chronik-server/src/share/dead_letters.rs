@@ -328,8 +328,9 @@ impl Shares {
     }
 }
 
-/// Builds a batch of as many letters as fit, and returns their number. A letter is the original record, if it is copied,
-/// and the headers about its failure. One that is too large alone is compressed, or else loses the original record.
+/// Builds a batch of as many letters as fit, and returns their number. A letter is the original record, if it is
+/// copied, and the headers about its failure. One that is too large alone is compressed, or else loses the original
+/// record.
 fn build_batch(
     letters: &[(Option<Record>, Vec<RecordHeader>)],
     now: i64,

@@ -257,7 +257,8 @@ impl SharePartition {
     /// attempted within `pause`.
     pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
         let now = shares.node.env.clock.now();
-        let (start, kept_start) = (self.log.known_start(), self.log.kept_start());
+        let start = self.log.known_start();
+        let kept_start = self.log.kept_start();
         self.state.lock().settings = shares.key_memory.limit(config.delivery);
         self.change(shares, |delivery, settings| {
             count(&shares.counters.timed_out, delivery.expire(now, settings));

@@ -6,11 +6,13 @@
 //! state response: version u8, error i16, if 0 a list of (error i16, if 0 an optional snapshot)
 //! snapshot:       leader epoch i32, state epoch i32, creation time i64, sequence i32, start offset i64,
 //!                 list of (first i64, last i64, state u8, delivery count i16)
-//!                 in version 1, packed ranges (size u32, bytes) instead, and a list of pages (name i64, size u32, bytes)
+//!                 in version 1, packed ranges (size u32, bytes) instead,
+//!                 and a list of pages (name i64, size u32, bytes)
 //! dead letters:   version u8, topic id, partition i32, size u32, a record batch
 //! their response: version u8, error i16
 //! ```
-//! Version 1 of the state messages needs level 28. A response has it only if it has pages, which exist from that level on.
+//! Version 1 of the state messages needs level 28. A response has it only if it has pages, which exist from that level
+//! on.
 
 use bytes::Bytes;
 use chronik_coordinator::{
@@ -47,7 +49,11 @@ fn has_pages(message: &[u8]) -> bool {
 type Results = Result<Vec<ShareResult>, ErrorCode>;
 
 pub(super) fn encode_operations(group: &str, operations: &Operations, has_level: bool) -> Bytes {
-    let has_pages = has_level || operations.iter().any(|(_, _, operation)| matches!(operation, ShareOperation::Write(snapshot) if !snapshot.failed.is_empty()));
+    let has_pages = has_level
+        || operations.iter().any(|(_, _, operation)| match operation {
+            ShareOperation::Write(snapshot) => !snapshot.failed.is_empty(),
+            ShareOperation::Load { .. } => false,
+        });
     state_format(has_pages).encode(|w| {
         w.str(group);
         w.list(operations.iter(), |w, (topic, partition, operation)| {

@@ -47,7 +47,8 @@ fn copying() -> [Arg; 11] {
             "redrive",
             "Send each dead letter back to the topic that its headers name; for a share group, prefer `group retry`",
         ),
-        flag("skip-superseded", "Leave out the letters whose key has changed since in a compacted topic").requires("redrive"),
+        flag("skip-superseded", "Leave out the letters whose key has changed since in a compacted topic")
+            .requires("redrive"),
         option("redrive-to", "TOPIC,...", "The topics that dead letters may return to; needed in a cluster with ACLs")
             .action(clap::ArgAction::Append)
             .value_delimiter(',')

@@ -99,7 +99,8 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
             let _ = copier.check(record, call.clock.wall()).await;
         }
         let found = tokio::time::timeout(RESPONSE_TIMEOUT / 2, copier.find_superseded()).await;
-        let too_large = "the compacted topic is too large to check here for newer values; use `chronik topic copy --redrive`";
+        let too_large =
+            "the compacted topic is too large to check here; use `chronik topic copy --redrive`";
         found
             .map_err(|_| ApiError::invalid(too_large))?
             .map_err(api_error)?;

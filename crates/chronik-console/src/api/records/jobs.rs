@@ -51,7 +51,8 @@ async fn search(
     (scope, has_records): (JobScope, bool),
     mut visit: impl FnMut(&NamedPartition, &Job, bool) -> bool + Send,
 ) -> Result<bool, ApiError> {
-    let (client, name) = (&call.cluster.client, call.name()?);
+    let client = &call.cluster.client;
+    let name = call.name()?;
     let filter = Filter::parse(&request.filter, call.clock.wall().as_millis());
     let mut filter =
         filter.map_err(|error| ApiError::invalid(format!("the filter is not valid: {error}")))?;
@@ -144,7 +145,8 @@ pub(in crate::api) async fn discard_jobs(call: &Call) -> Outcome {
 async fn change(call: &Call, action: JobAction) -> Outcome {
     let request: Request = call.body()?;
     let mut selected: Vec<(NamedPartition, Vec<FailedRange>)> = Vec::new();
-    let (mut jobs, mut ranges) = (0, 0);
+    let mut jobs = 0;
+    let mut ranges = 0;
     let visit = |partition: &NamedPartition, job: &Job, _| {
         if selected.last().is_none_or(|(last, _)| last != partition) {
             selected.push((partition.clone(), Vec::new()));

@@ -92,7 +92,9 @@ impl PlannedRead {
             .take_while(|offsets| offsets.start < log_end)
             .peekable();
         let from = candidates.peek()?.start;
-        let (mut wanted, mut end, mut left) = (Vec::<Range<i64>>::new(), from, records);
+        let mut wanted = Vec::<Range<i64>>::new();
+        let mut end = from;
+        let mut left = records;
         for offsets in candidates {
             if left <= 0 || offsets.start > end && offsets.start - from >= offsets_max {
                 break;

@@ -18,8 +18,8 @@ pub struct ReleaseBackoff {
 }
 
 impl ReleaseBackoff {
-    /// Returns the back-off after delivery number `count` has failed, if there is one. The jitter of up to 20 % is derived from `now`,
-    /// so that records that are released together get the same back-off and stay in one run.
+    /// Returns the back-off after delivery number `count` has failed, if there is one. The jitter of up to 20 % is
+    /// derived from `now`, so that records that are released together get the same back-off and stay in one run.
     pub fn wait(&self, count: i16, now: Instant) -> Option<Duration> {
         let count = Some(count - i16::from(self.skips_first)).filter(|count| *count > 0)?;
         let doublings = if self.is_exponential {

@@ -1,7 +1,8 @@
 //! Keeps the jobs that have failed, and lets an operator retry or discard them.
 //!
-//! Upholds invariant I28: a job leaves the window only when it is accepted or joins the failed jobs. It leaves those only
-//! when it is accepted or discarded, or its record is gone. The snapshot that has it as finished also has its page.
+//! Upholds invariant I28: a job leaves the window only when it is accepted or joins the failed jobs. It leaves those
+//! only when it is accepted or discarded, or its record is gone. The snapshot that has it as finished also has its
+//! page.
 
 use std::ops::Range;
 

@@ -657,7 +657,8 @@ proptest! {
         backoff in prop::option::of(Just(BACKOFF)),
         actions in prop::collection::vec(action(), 0..80),
     ) {
-        let settings = DeliverySettings { count_limit, locks_max, has_dead_letters, backoff, keeps_failed_jobs: false, ..SETTINGS };
+        let settings = DeliverySettings { count_limit, locks_max, has_dead_letters, backoff, ..SETTINGS };
+        let settings = DeliverySettings { keeps_failed_jobs: false, ..settings };
         let mut world = World::new(&batches, settings);
         for action in actions {
             world.apply(action);

@@ -314,7 +314,8 @@ proptest! {
         steps in prop::collection::vec(step(), 0..150),
         locks_max in 3..30_i64,
     ) {
-        let backoff = Some(ReleaseBackoff { initial: seconds(2), max: seconds(9), is_exponential: true, skips_first: false });
+        let backoff = ReleaseBackoff { initial: seconds(2), max: seconds(9), is_exponential: true, skips_first: false };
+        let backoff = Some(backoff);
         let mut leader = Leader::new(keys, DeliverySettings { locks_max, backoff, has_dead_letters: true, ..ORDERED });
         let mut held = Vec::new();
         let mut ended = BTreeSet::new();
@@ -323,9 +324,10 @@ proptest! {
             let start = leader.delivery.start();
             match step {
                 Step::Fetch(records) => for offset in leader.fetch("a", records, 1) {
-                    let key = leader.log[&offset].filter(|_| leader.settings.has_key_order);
+                    let is_retry = leader.is_finished(offset);
+                    let key = leader.log[&offset].filter(|_| leader.settings.has_key_order && !is_retry);
                     let before = leader.log.range(..offset);
-                    for (earlier, _) in before.filter(|(_, other)| key.is_some() && **other == key && !leader.is_finished(offset)) {
+                    for (earlier, _) in before.filter(|(_, other)| key.is_some() && **other == key) {
                         prop_assert!(leader.is_finished(*earlier), "{offset} overtakes {earlier}");
                     }
                     prop_assert!(!ended.contains(&offset), "{offset} is delivered after its end");

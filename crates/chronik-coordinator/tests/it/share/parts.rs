@@ -57,7 +57,8 @@ fn a_write_beside_1500_waiting_records_costs_less_than_twice_one_without() {
         );
         bytes
     };
-    let (beside, alone) = (bytes(15_010), bytes(0));
+    let beside = bytes(15_010);
+    let alone = bytes(0);
     assert!(beside < 2 * alone, "{beside} and {alone}");
 }
 

@@ -1,6 +1,6 @@
 //! DescribeShareJobs and AlterShareJobs: v0, Chronik extensions. They show a share group's jobs in one partition, and
-//! retry, discard or restore the failed ones. The partition's leader serves them, also while the group runs. Failed jobs are
-//! listed as one [`FailedPage`] with the name 0.
+//! retry, discard or restore the failed ones. The partition's leader serves them, also while the group runs. Failed
+//! jobs are listed as one [`FailedPage`] with the name 0.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -168,6 +168,10 @@ async fn alter(context: &Context, request: AlterShareJobsRequest) -> Result<i64,
     let changed = partition
         .change_jobs(&context.node.shares, &mut changes)
         .await?;
-    context.audit_change(&format!("{verb} {changed} failed jobs of share group {group_id} in {topic_name}-{partition_index}"), Ok(()));
+    let jobs = format!("{changed} failed jobs of share group {group_id}");
+    context.audit_change(
+        &format!("{verb} {jobs} in {topic_name}-{partition_index}"),
+        Ok(()),
+    );
     Ok(changed)
 }

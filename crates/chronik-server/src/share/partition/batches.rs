@@ -51,7 +51,9 @@ impl Batches {
         bytes_max: usize,
     ) -> Option<Self> {
         let mut batches = Self::default();
-        let (mut at, mut bytes, mut records) = (plan.from.get(), 0, 0);
+        let mut at = plan.from.get();
+        let mut bytes = 0;
+        let mut records = 0;
         while let Some(next) = first_wanted(plan, at).filter(|_| records < plan.records) {
             let Some(section) = cache.get(next) else {
                 // The rest of the last range is not worth a read.
@@ -82,7 +84,8 @@ impl Batches {
         mut unpacker: Unpacker<'_>,
     ) -> Result<Self, ErrorCode> {
         let mut parts = Vec::new();
-        let (mut records, mut unpacked_bytes) = (0, 0);
+        let mut records = 0;
+        let mut unpacked_bytes = 0;
         for (start, header) in BatchIter::new(&all).map_while(Result::ok) {
             let offsets = header.base_offset..header.next_offset();
             if header.count == 0 || header.is_control() || is_aborted(&header, aborted) {
@@ -175,7 +178,8 @@ impl Batches {
 
     /// Returns the ranges of offsets that were examined, and the keys of the wanted records in them.
     pub(super) fn keys(&self, plan: &PlannedRead) -> (Vec<Range<i64>>, Vec<RecordKey>) {
-        let (mut examined, mut keys) = (Vec::new(), Vec::new());
+        let mut examined = Vec::new();
+        let mut keys = Vec::new();
         let mut at = plan.from.get();
         for (offsets, part) in &self.parts {
             examined.push(at..offsets.start);

@@ -309,7 +309,8 @@ impl Step<'_> {
         {
             let mut round = Round::new(self, number);
             while let Some((record, partition, offset)) = round.next().await? {
-                let (jobs, old) = (&failed[index(record.partition)], record.offset.get());
+                let jobs = &failed[index(record.partition)];
+                let old = record.offset.get();
                 let next = jobs.get(jobs.partition_point(|(offsets, _)| offsets.end <= old));
                 if let Some((_, failure)) = next.filter(|(offsets, _)| offsets.contains(&old)) {
                     push_failed(moved.entry(partition).or_default(), offset.get(), *failure);

@@ -194,6 +194,31 @@ async fn a_letter_has_the_headers_of_its_job_and_is_compressed_to_fit() {
 }
 
 #[tokio::test]
+async fn a_refused_letter_takes_no_other_with_it() {
+    let dir = data_dir();
+    let settings = " errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true";
+    let (node, connection) = with_orders(&dir, settings).await;
+    node.run("produce jobs", "a job without a key\n");
+    node.run("produce jobs --key-separator :", "last:1\n");
+    let mut a = Member::join(&connection, &node.kafka, "a").await;
+    assert_eq!(a.acquire(12).await, [(0, 11, 1)]);
+    assert_eq!(
+        a.acknowledge(&[(0, 8, ACCEPT), (9, 11, REJECT)]).await,
+        "NONE"
+    );
+    let configs = [
+        ("errors.deadletterqueue.group.enable", "true"),
+        ("cleanup.policy", "compact"),
+    ];
+    create_topic(&connection, "dlq.jobs", &configs).await;
+    assert_eq!(
+        node.run("consume dlq.jobs -o 0 -n 2 --timeout 60s --format %k,", ""),
+        "de,last,"
+    );
+    assert_eq!(listed(&node, " --failed").len(), 3);
+}
+
+#[tokio::test]
 async fn a_redrive_names_its_target_and_overwrites_no_newer_value() {
     let dir = data_dir();
     let node = start(&dir);

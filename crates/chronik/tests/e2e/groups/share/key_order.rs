@@ -126,7 +126,8 @@ async fn no_offset_that_compaction_has_emptied_is_acquired() {
             assert!(std::time::Instant::now() < deadline);
             node.run("produce jobs --key-separator :", "z:6\n");
         }
-        node.run(&format!("config set --group {GROUP} share.auto.offset.reset=earliest chronik.share.order={order}"), "");
+        let settings = format!("share.auto.offset.reset=earliest chronik.share.order={order}");
+        node.run(&format!("config set --group {GROUP} {settings}"), "");
         let mut a = Member::join(&connection, &node.kafka, "a").await;
         assert_eq!(a.acquire(3).await, [(2, 2, 1), (4, 5, 1)], "{order}");
     }
