@@ -9,7 +9,7 @@ from pathlib import Path
 
 import steered
 from confluent_kafka import Producer
-from harness import test
+from harness import eventually, test
 
 from suites import confluent
 from suites.migration import Nodes
@@ -18,12 +18,8 @@ from suites.share_groups import FRANZ, NEEDS, franz, java, value_at
 
 KEYS = 23
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
-SETTINGS = {
-    "chronik.share.order": "key",
-    "share.auto.offset.reset": "earliest",
-    "share.heartbeat.interval.ms": 200,
-    "share.assignment.interval.ms": 0,
-}
+ORDERED = {"chronik.share.order": "key", "share.auto.offset.reset": "earliest"}
+SETTINGS = ORDERED | {"share.heartbeat.interval.ms": 200, "share.assignment.interval.ms": 0}
 
 
 def librdkafka(context):
@@ -127,6 +123,34 @@ OPTIONS = {"seconds_max": 300, "each": ["basics", "kills"], "long": ["kills"], "
 @test("share_order.librdkafka", NEEDS, **OPTIONS)
 def with_librdkafka(context, scenario):
     keeps_the_order(context, librdkafka, scenario)
+
+
+@test("share_order.librdkafka.compacted", NEEDS, seconds_max=120, registry=True, long=True)
+def after_a_compaction(context):
+    """One batch has ten keys three times, so compaction leaves its last ten records."""
+    with ExitStack() as ports:
+        context = Nodes(context, ports, 1, {"log.cleaner.backoff.ms": 50}).context
+        configs = ["cleanup.policy=compact", "segment.ms=100", "min.cleanable.dirty.ratio=0"]
+        chronik(context, "topic", "create", "jobs", *(word for config in configs for word in ("--config", config)))
+        lines = "".join(f"{offset % 10}:{value_at(offset)}\n" for offset in range(30))
+        chronik(context, "produce", "jobs", "--key-separator", ":", stdin=lines)
+
+        def is_compacted():
+            chronik(context, "produce", "jobs", "--key-separator", ":", stdin="filler:x\n")
+            return chronik(context, "consume", "jobs", "--from-beginning", "--count", "1") == f"{value_at(20)}\n"
+
+        eventually("the topic is compacted", is_compacted, 60)
+        confluent.configure_group(context, "jobs", ORDERED)
+        worker, done = librdkafka(context), set()
+        worker.ask("join", member="m", group="jobs", topic="jobs", count=5)
+
+        def work():
+            if polled := worker.ask("poll", member="m"):
+                worker.ask("acknowledge", member="m", types=["accept"] * len(polled))
+            done.update(offset for offset, _, _ in polled if offset < 30)
+            return done == set(range(20, 30))
+
+        eventually("the ten records are done", work, 40)
 
 
 @test("share_order.franz", NEEDS, installed=FRANZ, **OPTIONS)

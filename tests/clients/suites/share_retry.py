@@ -41,7 +41,7 @@ class Worker:
             if polled := self.program.call("poll", member="m").get("ok"):
                 assert all(value == value_at(offset) for offset, _, value in polled), polled
                 types = [self.verdict(offset) for offset, _, _ in polled]
-                self.accepted |= {offset for (offset, _, _), kind in zip(polled, types, strict=True) if kind == "accept"}
+                self.accepted |= {offset for offset, _, _ in polled if self.verdict(offset) == "accept"}
                 # An acknowledgement fails if the partition's leader has changed.
                 self.program.call("acknowledge", member="m", types=types)
             if time.monotonic() >= deadline:
@@ -57,6 +57,7 @@ def fails_and_is_retried(context, start_worker, order):
         for offset in range(JOBS):
             producer.produce("jobs", value_at(offset).encode(), str(offset % 23).encode())
         assert producer.flush(30) == 0
+        del producer
         worker = Worker(context, start_worker)
 
         def states():

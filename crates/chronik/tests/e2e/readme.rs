@@ -52,11 +52,10 @@ fn the_commands_of_the_guide_to_share_groups_work_as_written() {
     let outputs = run_commands("docs/share-groups.md");
     let consumed: Vec<_> = outputs
         .iter()
-        .filter(|output| output.starts_with("resize"))
+        .filter(|output| output.starts_with('{'))
         .collect();
-    let two = "resize 1.png\nresize 2.png\n";
-    let third = "resize 3.png\n";
-    assert_eq!(consumed, [two, &format!("{two}{third}")], "{outputs:?}");
+    let jobs = "{\"country\":\"CH\"}\n{\"country\":\"DE\"}\n";
+    assert_eq!(consumed, [jobs, jobs], "{outputs:?}");
 }
 
 #[test]
