@@ -72,12 +72,15 @@ const KAFKA_DEFAULTS: &[(&str, &str)] = &[
     ("broker.heartbeat.interval.ms", "`2000`"),
     ("broker.session.timeout.ms", "`9000`"),
     ("default.replication.factor", "`1`"),
+    ("group.share.delivery.count.limit", "`5`"),
     ("listeners", "`PLAINTEXT://:9092`"),
     ("log.cleaner.io.max.bytes.per.second", "unlimited"),
     ("log.dirs", "none"),
     ("min.insync.replicas", "`1`"),
     ("node.id", "none"),
     ("sasl.enabled.mechanisms", "`GSSAPI`"),
+    ("share.delivery.count.limit", "`5`"),
+    ("share.isolation.level", "`read_uncommitted`"),
     ("transaction.state.log.min.isr", "`2`"),
 ];
 

@@ -199,12 +199,15 @@ async fn every_kafka_configuration_is_described_with_its_type_default_and_flags(
         broker advertised.listeners: LIST null read-only -, here LIST null - -
         broker broker.heartbeat.interval.ms: INT 2000 read-only -, here INT 200 read-only -
         broker broker.session.timeout.ms: INT 9000 read-only -, here INT 1500 read-only -
+        broker group.share.delivery.count.limit: INT 5 read-only -, here INT 10 read-only -
         broker listeners: LIST PLAINTEXT://:9092 - -, here LIST PLAINTEXT://127.0.0.1:9092 read-only -
         broker log.cleaner.io.max.bytes.per.second: DOUBLE 1.7976931348623157E308 - -, here DOUBLE 0 - -
         broker log.dirs: LIST null read-only -, here LIST ./chronik-data read-only -
         broker node.id: INT null read-only -, here INT 1 read-only -
         broker sasl.enabled.mechanisms: LIST GSSAPI - -, here LIST SCRAM-SHA-256,SCRAM-SHA-512 - -
-        broker transaction.state.log.min.isr: INT 2 read-only -, here INT 1 read-only -"#]]
+        broker transaction.state.log.min.isr: INT 2 read-only -, here INT 1 read-only -
+        group share.delivery.count.limit: INT 5 - -, here INT 10 - -
+        group share.isolation.level: STRING read_uncommitted - -, here STRING read_committed - -"#]]
     .assert_eq(&differences.join("\n"));
     let page = chronik_testkit::repository_file("docs/compatibility.md");
     let rows = chronik_testkit::repository_file("docs/configurations.md");

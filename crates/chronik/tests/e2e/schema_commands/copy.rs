@@ -100,7 +100,7 @@ fn keys_go_where_a_producer_sends_them_and_keep_their_order() {
         "topic copy three --redrive",
         "",
         1,
-        "the first records of three lack the headers of a dead letter",
+        "the records of three lack the headers of a dead letter",
     );
     let selected = site.json("topic copy three three --force --key key-7 --last 2");
     assert_eq!(selected["copied"], 2);
