@@ -89,12 +89,13 @@ def order(binary: str) -> Figures:
 
 
 def stored(binary: str) -> Figures:
-    """The bytes that `__consumer_offsets` grows by for each job, with key order."""
+    """The growth of `__consumer_offsets` for each job, with key order. A poll of `single` has one job."""
     waiting = random_keys(JOBS)
     waiting[:3000:2] = [KEYS] * len(waiting[:3000:2])
     loads = {
         "even": random_keys(JOBS),
         "waiting": waiting,
+        "single": random_keys(JOBS),
         "skewed": random_keys(JOBS, [1 / rank for rank in range(1, KEYS + 1)]),
     }
     figures = {}
@@ -103,9 +104,11 @@ def stored(binary: str) -> Figures:
             write_jobs(name, keys)
             before = nodes.stored(1, "__consumer_offsets")
             settings = f"{ORDERED} share.release.backoff.mode=exponential"
-            *_, jobs = work(binary, name, settings, FEW_RECORDS, str(KEYS), name)
+            client = [*FEW_RECORDS, "max.poll.records=1"] if name == "single" else FEW_RECORDS
+            *_, jobs = work(binary, name, settings, client, str(KEYS), name)
             figures[f"bytes, {name}"] = (nodes.stored(1, "__consumer_offsets") - before) / jobs
-    return figures | {f"{name} to even": figures[f"bytes, {name}"] / figures["bytes, even"] for name in list(loads)[1:]}
+    pairs = [("waiting", "even"), ("skewed", "even"), ("skewed", "single")]
+    return figures | {f"{a} to {b}": figures[f"bytes, {a}"] / figures[f"bytes, {b}"] for a, b in pairs}
 
 
 def batches(binary: str) -> Figures:
