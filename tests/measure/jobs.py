@@ -99,14 +99,19 @@ def stored(binary: str) -> Figures:
         "skewed": random_keys(JOBS, [1 / rank for rank in range(1, KEYS + 1)]),
     }
     figures = {}
-    with cluster(binary) as nodes:
+
+    def size() -> int:
+        partitions = run(binary, ADDRESS, "topic describe __consumer_offsets")[0]["partitions"]
+        return sum(partition["size_bytes"] for partition in partitions)
+
+    with cluster(binary):
         for name, keys in loads.items():
             write_jobs(name, keys)
-            before = nodes.stored(1, "__consumer_offsets")
+            before = size()
             settings = f"{ORDERED} share.release.backoff.mode=exponential"
             client = [*FEW_RECORDS, "max.poll.records=1"] if name == "single" else FEW_RECORDS
             *_, jobs = work(binary, name, settings, client, str(KEYS), name)
-            figures[f"bytes, {name}"] = (nodes.stored(1, "__consumer_offsets") - before) / jobs
+            figures[f"bytes, {name}"] = (size() - before) / jobs
     pairs = [("waiting", "even"), ("skewed", "even"), ("skewed", "single")]
     return figures | {f"{a} to {b}": figures[f"bytes, {a}"] / figures[f"bytes, {b}"] for a, b in pairs}
 
