@@ -90,7 +90,8 @@ async fn memory_returns_after_clients_have_deleted_what_they_created() {
 }
 
 async fn assert_memory_returns(trash_ms: u64, bytes_per_partition: f64) {
-    const ROUNDS: usize = 4;
+    // Buffers and tables that grow only once add up to 300 KB. Over this many rounds that is small beside the bound.
+    const ROUNDS: usize = 12;
     let dir = data_dir();
     let flags = "--dev --set offsets.topic.num.partitions=1 --set \
                  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --set \
