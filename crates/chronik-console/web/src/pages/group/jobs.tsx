@@ -55,8 +55,7 @@ export function Jobs({ group }: { group: Group }): JSX.Element {
     jobs.reload();
     return `${done} ${counted(changed.jobs, "failed job")}`;
   };
-  const refusal = total === 0 && "No job has failed";
-  const actions = (
+  const actions = total > 0 && (
     <div class="actions">
       <Action
         label="Discard"
@@ -64,7 +63,6 @@ export function Jobs({ group }: { group: Group }): JSX.Element {
         kind="danger"
         needs="reset_offsets"
         confirm={name}
-        refusal={refusal}
         dryRun={preview("POST /group/jobs/discard")}
         submit={submit("POST /group/jobs/discard", "Discarded")}
       >
@@ -74,7 +72,6 @@ export function Jobs({ group }: { group: Group }): JSX.Element {
         label="Retry"
         title="Retry failed jobs?"
         needs="reset_offsets"
-        refusal={refusal}
         dryRun={preview("POST /group/jobs/retry")}
         submit={submit("POST /group/jobs/retry", "Retrying")}
       >
