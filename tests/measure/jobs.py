@@ -105,13 +105,14 @@ def stored(binary: str) -> Figures:
         return sum(partition["size_bytes"] for partition in partitions)
 
     with cluster(binary):
+        before = 0
         for name, keys in loads.items():
             write_jobs(name, keys)
-            before = size()
             settings = f"{ORDERED} share.release.backoff.mode=exponential"
             client = [*FEW_RECORDS, "max.poll.records=1"] if name == "single" else FEW_RECORDS
             *_, jobs = work(binary, name, settings, client, str(KEYS), name)
             figures[f"bytes, {name}"] = (size() - before) / jobs
+            before = size()
     pairs = [("waiting", "even"), ("skewed", "even"), ("skewed", "single")]
     return figures | {f"{a} to {b}": figures[f"bytes, {a}"] / figures[f"bytes, {b}"] for a, b in pairs}
 
