@@ -295,24 +295,19 @@ impl Call {
         parse_body(&self.body)
     }
 
-    fn parameter(&self, name: &str) -> Result<Option<String>, ApiError> {
-        let mut pairs = self
-            .query
-            .split('&')
-            .filter_map(|pair| pair.split_once('='));
-        let value = pairs.find(|(key, _)| *key == name);
-        value
-            .map(|(_, value)| decode(&value.replace('+', " ")))
-            .transpose()
+    fn parameter(&self, name: &str) -> Option<String> {
+        let mut pairs = form_urlencoded::parse(self.query.as_bytes());
+        let pair = pairs.find(|(key, _)| key == name);
+        pair.map(|(_, value)| value.into_owned())
     }
 
     fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
-        let number = self.parameter(name)?.map(|text| text.parse()).transpose();
+        let number = self.parameter(name).map(|text| text.parse()).transpose();
         number.map_err(|_| ApiError::invalid(format!("`{name}` is not a valid number")))
     }
 
     fn flag(&self, name: &str) -> Result<bool, ApiError> {
-        match self.parameter(name)?.as_deref() {
+        match self.parameter(name).as_deref() {
             Some("true") => Ok(true),
             Some("false") | None => Ok(false),
             Some(_) => Err(ApiError::invalid(format!("`{name}` must be true or false"))),
@@ -335,7 +330,7 @@ impl Call {
     /// Returns the query parameter `name`, which names a group, a subject or a user. These names are passed in the
     /// query because some of them cannot be written as a URL path segment.
     fn name(&self) -> Result<String, ApiError> {
-        let name = self.parameter("name")?;
+        let name = self.parameter("name");
         name.ok_or_else(|| ApiError::invalid("the query parameter `name` is missing"))
     }
 }

@@ -21,6 +21,7 @@ use chronik_types::{AclBinding, ErrorCode, Groups, TopicName};
 
 pub use self::filter::{AclFilter, PatternFilter};
 use self::host::Network;
+pub use self::host::is_address_range;
 pub use self::role::{Role, client_operations};
 pub use self::ruling::{Action, AuthorizerConfig, Ruling, authorize, authorize_any_topic_write};
 pub use self::set::Acls;

@@ -17,10 +17,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use chronik_types::words::matches_pattern;
 
 use self::noise::History;
 use crate::finding::PER_CODE_MAX;
-use crate::text::matches_pattern;
 use crate::{Finding, Now, Severity, Subject, code, combine};
 
 /// A finding ends after it has been absent for this many rounds. A shorter absence is ignored, because another node may

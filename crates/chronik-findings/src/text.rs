@@ -28,23 +28,6 @@ pub fn argument(name: &str) -> String {
     }
 }
 
-/// Whether a text matches a pattern in which `*` stands for any text.
-pub fn matches_pattern(pattern: &str, text: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
-    let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
-    let rest = text
-        .strip_prefix(start)
-        .and_then(|rest| rest.strip_suffix(end));
-    rest.and_then(|rest| {
-        middle
-            .split('*')
-            .try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))
-    })
-    .is_some()
-}
-
 /// The first characters of a text.
 pub fn cut(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).collect()

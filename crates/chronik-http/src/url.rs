@@ -54,21 +54,10 @@ impl Url {
         self.0.host().unwrap_or_default().trim_matches(['[', ']'])
     }
 
-    /// Resolves the value of a `Location` header, which may be relative to this URL. `..` segments are left for the
-    /// server to resolve.
+    /// Resolves the value of a `Location` header, which may be relative to this URL.
     pub(crate) fn join(&self, location: &str) -> Option<Self> {
-        let scheme = self.0.scheme_str()?;
-        let authority = self.authority();
-        let path = self.0.path();
-        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
-        let first_segment = location.split(['/', '?', '#']).next().unwrap_or_default();
-        Self::parse(&match location.as_bytes() {
-            _ if first_segment.contains(':') => location.to_owned(),
-            [b'/', b'/', ..] => format!("{scheme}:{location}"),
-            [b'/', ..] => format!("{scheme}://{authority}{location}"),
-            [b'?', ..] => format!("{scheme}://{authority}{path}{location}"),
-            _ => format!("{scheme}://{authority}{directory}/{location}"),
-        })
+        let base = url::Url::parse(&self.0.to_string()).ok()?;
+        Self::parse(base.join(location).ok()?.as_str())
     }
 
     /// The value of the `Host` header.

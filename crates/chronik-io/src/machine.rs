@@ -97,13 +97,7 @@ pub fn system_open_files_max() -> Option<u64> {
 /// The size of a memory page. In a simulation it is 4 KiB on every machine.
 #[must_use]
 pub fn page_bytes() -> u64 {
-    static BYTES: std::sync::LazyLock<u64> = std::sync::LazyLock::new(|| {
-        // SAFETY: the call takes no pointers.
-        #[allow(unsafe_code)]
-        let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-        u64::try_from(bytes).unwrap_or(4096)
-    });
-    if cfg!(feature = "sim") { 4096 } else { *BYTES }
+    if cfg!(feature = "sim") { 4096 } else { rustix::param::page_size() as u64 }
 }
 
 /// The number of processors that this process may use, or 1 if the system does not report it.

@@ -12,6 +12,7 @@
 mod index;
 
 use chronik_types::TransactionResult;
+use chronik_protocol::take_varint;
 
 pub use index::AbortedTransaction;
 pub(crate) use index::{AbortedSearch, ENTRY_BYTES, IndexDigest, TransactionIndex};
@@ -36,21 +37,20 @@ impl ControlRecord {
     }
 
     /// Like [`Self::of_batch`], for a parsed header and the bytes after it.
-    pub(crate) fn parse(header: &Header, records: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(header: &Header, mut records: &[u8]) -> Option<Self> {
         if !header.is_control() {
             return None;
         }
-        let mut at = 0;
-        let _length = varint(records, &mut at)?;
-        at += 1;
-        let _timestamp_delta = varint(records, &mut at)?;
-        let _offset_delta = varint(records, &mut at)?;
-        let result = match field(records, &mut at)?.get(2..4)? {
+        let _length = take_varint(&mut records)?;
+        let _attributes = records.split_off_first()?;
+        let _timestamp_delta = take_varint(&mut records)?;
+        let _offset_delta = take_varint(&mut records)?;
+        let result = match field(&mut records)?.get(2..4)? {
             [0, 0] => TransactionResult::Abort,
             [0, 1] => TransactionResult::Commit,
             _ => return None,
         };
-        let epoch = field(records, &mut at)?.get(2..6)?.try_into().ok()?;
+        let epoch = field(&mut records)?.get(2..6)?.try_into().ok()?;
         Some(Self {
             result,
             coordinator_epoch: i32::from_be_bytes(epoch),
@@ -58,26 +58,10 @@ impl ControlRecord {
     }
 }
 
-/// Reads a key or value: its length, then its bytes.
-fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
-    let len = usize::try_from(varint(bytes, at)?).ok()?;
-    let field = bytes.get(*at..at.checked_add(len)?)?;
-    *at += len;
-    Some(field)
-}
-
-/// Reads a zigzag varint of at most ten bytes.
-fn varint(bytes: &[u8], at: &mut usize) -> Option<i64> {
-    let mut value: u64 = 0;
-    for shift in (0..70).step_by(7) {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
-        value |= u64::from(byte & 0x7f).checked_shl(shift)?;
-        if byte & 0x80 == 0 {
-            return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
-        }
-    }
-    None
+/// Consumes a key or value: its length, then its bytes.
+fn field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(take_varint(bytes)?).ok()?;
+    bytes.split_off(..len)
 }
 
 #[cfg(test)]

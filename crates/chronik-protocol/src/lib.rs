@@ -45,5 +45,5 @@ pub use frame::{
 pub use generated::ApiKey;
 pub use rope::Rope;
 pub use text::Str;
-pub use varint::{pack_varints, unpack_varints};
+pub use varint::{pack_varints, put_u32 as put_unsigned_varint, take_varint, unpack_varints};
 pub use wire::{Message, Nullable, Request, Response, Wire};

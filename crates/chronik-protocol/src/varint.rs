@@ -62,6 +62,13 @@ fn read(input: &[u8], max: usize) -> Result<(u64, usize), VarintError> {
     })
 }
 
+/// Consumes a zigzag varint. Returns `None` if the input is malformed.
+pub fn take_varint(input: &mut &[u8]) -> Option<i64> {
+    let (number, used) = read_i64(input).ok()?;
+    *input = &input[used..];
+    Some(number)
+}
+
 /// Encodes numbers as a sequence of zigzag varints.
 pub fn pack_varints(numbers: impl IntoIterator<Item = i64>) -> Bytes {
     let mut out = BytesMut::new();
@@ -75,15 +82,13 @@ pub fn pack_varints(numbers: impl IntoIterator<Item = i64>) -> Bytes {
 pub fn unpack_varints(mut input: &[u8]) -> Option<Vec<i64>> {
     let mut numbers = Vec::with_capacity(input.len());
     while !input.is_empty() {
-        let (number, used) = read_i64(input).ok()?;
-        numbers.push(number);
-        input = &input[used..];
+        numbers.push(take_varint(&mut input)?);
     }
     Some(numbers)
 }
 
 /// Appends an unsigned integer.
-pub(crate) fn put_u32(out: &mut BytesMut, value: u32) {
+pub fn put_u32(out: &mut impl BufMut, value: u32) {
     put_u64(out, u64::from(value));
 }
 
@@ -97,7 +102,7 @@ pub(crate) fn put_i64(out: &mut BytesMut, value: i64) {
     put_u64(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
 }
 
-fn put_u64(out: &mut BytesMut, mut value: u64) {
+fn put_u64(out: &mut impl BufMut, mut value: u64) {
     while value >= 0x80 {
         out.put_u8(low_byte(value) | 0x80);
         value >>= 7;

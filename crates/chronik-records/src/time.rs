@@ -2,32 +2,11 @@
 //!
 //! A time is RFC 3339 (`2026-11-21T16:00:00Z`, `2026-11-21 17:00:00.5+01:00`), a date, `now`, or a
 //! duration before now (`-15m`). Without a zone it is UTC, as in Kafka's tools and in all output.
-//! A duration is a whole number with a unit: `500ms`, `5s`, `2m`, `1h`, `7d`.
 
 use std::time::Duration;
 
+pub use chronik_types::units::parse_duration;
 use chrono::{DateTime, Datelike, TimeDelta};
-
-/// Parses a duration such as `5s`.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    millis(text).map(Duration::from_millis).ok_or_else(|| {
-        format!("{text:?} is not a valid duration: use an integer followed by ms, s, m, h or d, such as 5s")
-    })
-}
-
-fn millis(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit {
-        "ms" => 1,
-        "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit)
-}
 
 /// Parses a time into milliseconds since 1970. `now` is the current time.
 pub fn parse_time(text: &str, now: i64) -> Result<i64, String> {
@@ -173,7 +152,7 @@ mod tests {
         ] {
             let error = parse_time(text, NOW).unwrap_err();
             assert!(
-                error.contains("such as") || error.contains("2026-11-21T16:00:00Z"),
+                error.contains("valid duration") || error.contains("2026-11-21T16:00:00Z"),
                 "{error}"
             );
         }
@@ -184,15 +163,15 @@ mod tests {
         assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse_duration("5s"), Ok(Duration::from_secs(5)));
         assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!(parse_duration("1.5 Min"), Ok(Duration::from_secs(90)));
         assert_eq!(parse_duration("1d"), Ok(Duration::from_secs(86_400)));
         for text in [
             "",
             "5",
             "s",
             "-5s",
-            "5 s",
-            "1.5s",
-            "5w",
+            "1M",
+            "0.5ms",
             "99999999999999999999d",
         ] {
             assert!(parse_duration(text).is_err(), "{text}");

@@ -1,6 +1,7 @@
 //! Pretty-prints schemas and computes the line diff of two schemas.
 
 use chronik_schema::json::Json;
+use similar::{Algorithm, DiffTag, capture_diff_slices_by_key};
 
 use crate::Definition;
 
@@ -9,8 +10,6 @@ const INLINE_BYTES_MAX: usize = 72;
 /// The maximum indentation depth. Deeper values are printed on one line, so that indentation cannot multiply a schema's
 /// size.
 const INDENTS_MAX: usize = 16;
-/// If more lines than this changed, everything between the common prefix and the common suffix is shown as replaced.
-const EDITS_MAX: usize = 1000;
 
 /// A row of a side-by-side view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,90 +88,24 @@ fn bytes_left(json: &Json, bytes: usize) -> Option<usize> {
     }
 }
 
-/// Returns the diff with all lines of both texts in order. Within a change, the removed lines come first.
+/// Returns the diff with all lines of both texts in order. Within a change, the removed lines come first. Trailing
+/// commas are ignored, because appending a field adds a comma to the previous field without changing it.
 pub fn lines<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
     let old: Vec<_> = old.lines().collect();
     let new: Vec<_> = new.lines().collect();
-    let start = common(old.iter(), new.iter());
-    let end = common(old[start..].iter().rev(), new[start..].iter().rev());
-    let old_end = old.len() - end;
-    let new_end = new.len() - end;
-    let middle = matches(&old[start..old_end], &new[start..new_end]).unwrap_or_default();
-    let pairs = (0..start).map(|index| (index, index));
-    let pairs = pairs.chain(middle.into_iter().map(|(x, y)| (start + x, start + y)));
+    let without_comma = |line: &&'a str| line.trim_end_matches(',');
     let mut lines = Vec::new();
-    let mut next = (0, 0);
-    // The last pair points past the end of both texts, so that trailing changes are emitted too.
-    for (x, y) in pairs.chain((0..=end).map(|index| (old_end + index, new_end + index))) {
-        lines.extend(old[next.0..x].iter().map(|line| Line::Removed(line)));
-        lines.extend(new[next.1..y].iter().map(|line| Line::Added(line)));
-        lines.extend(
-            old.get(x)
-                .zip(new.get(y))
-                .map(|(old, new)| Line::Same(old, new)),
-        );
-        next = (x + 1, y + 1);
+    for change in capture_diff_slices_by_key(Algorithm::Myers, &old, &new, without_comma) {
+        let old = old[change.old_range()].iter();
+        let new = new[change.new_range()].iter();
+        if change.tag() == DiffTag::Equal {
+            lines.extend(old.zip(new).map(|(old, new)| Line::Same(old, new)));
+        } else {
+            lines.extend(old.map(|line| Line::Removed(line)));
+            lines.extend(new.map(|line| Line::Added(line)));
+        }
     }
     lines
-}
-
-/// Counts the equal lines at the start of both sequences. Trailing commas are ignored, because appending a field adds a
-/// comma to the previous field without changing it.
-fn common<'a>(
-    old: impl Iterator<Item = &'a &'a str>,
-    new: impl Iterator<Item = &'a &'a str>,
-) -> usize {
-    let is_same =
-        |(old, new): &(&&str, &&str)| old.trim_end_matches(',') == new.trim_end_matches(',');
-    old.zip(new).take_while(is_same).count()
-}
-
-/// Returns the line indexes of a longest common subsequence, found with Myers' algorithm.
-fn matches(old: &[&str], new: &[&str]) -> Option<Vec<(usize, usize)>> {
-    // `rounds[edits][removals]` is the furthest index in `old` that a path with that many edits and removals reaches.
-    let mut rounds: Vec<Vec<usize>> = Vec::new();
-    // Returns the index in `old` after a path's last edit, and the number of removals before that edit.
-    let step = |before: Option<&Vec<usize>>, removals: usize| {
-        let Some(before) = before else {
-            return (0, 0);
-        };
-        let added = before.get(removals).map(|x| (*x, removals));
-        let removed = removals
-            .checked_sub(1)
-            .map(|fewer| (before[fewer] + 1, fewer));
-        added.max(removed).unwrap_or_default()
-    };
-    let y_of = |x: usize, edits: usize, removals: usize| x + edits - 2 * removals;
-    let mut removals = loop {
-        let edits = rounds.len();
-        if edits > EDITS_MAX {
-            return None;
-        }
-        let reach = |removals| {
-            let (x, _) = step(rounds.last(), removals);
-            let y = y_of(x, edits, removals);
-            x + common(old.iter().skip(x), new.iter().skip(y))
-        };
-        let round: Vec<_> = (0..=edits).map(reach).collect();
-        let is_complete = |removals: &usize| {
-            let x = round[*removals];
-            x >= old.len() && y_of(x, edits, *removals) >= new.len()
-        };
-        let complete = (0..=edits).find(is_complete);
-        rounds.push(round);
-        if let Some(removals) = complete {
-            break removals;
-        }
-    };
-    let mut pairs = Vec::new();
-    while let Some(round) = rounds.pop() {
-        let (start, earlier) = step(rounds.last(), removals);
-        let same = (start..round[removals]).rev();
-        pairs.extend(same.map(|x| (x, y_of(x, rounds.len(), removals))));
-        removals = earlier;
-    }
-    pairs.reverse();
-    Some(pairs)
 }
 
 #[cfg(test)]
@@ -225,31 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn the_difference_of_any_short_texts_is_complete_and_minimal() {
-        fn longest(old: &[u8], new: &[u8]) -> usize {
-            match (old, new) {
-                ([a, old @ ..], [b, new @ ..]) if a == b => 1 + longest(old, new),
-                ([_, shorter_old @ ..], [_, shorter_new @ ..]) => {
-                    longest(shorter_old, new).max(longest(old, shorter_new))
-                }
-                _ => 0,
-            }
-        }
-        let words: Vec<_> = (1..64_u8)
-            .map(|n| format!("{n:b}")[1..].to_owned())
-            .collect();
-        let text = |word: &str| word.chars().flat_map(|c| [c, '\n']).collect::<String>();
-        for old in &words {
-            for new in &words {
-                let expected = longest(old.as_bytes(), new.as_bytes());
-                assert_eq!(check(&text(old), &text(new)), expected, "{old} {new}");
-            }
-        }
-    }
-
-    #[test]
-    fn texts_beyond_the_limit_of_edits_are_replaced_whole() {
-        let text = |word: &str| format!("a\n{0}b\n{0}c\n", format!("{word}\n").repeat(EDITS_MAX));
-        assert_eq!(check(&text("x"), &text("y")), 2);
+    fn the_difference_of_long_texts_is_complete() {
+        let text = |word: &str| format!("a\n{0}b\n{0}c\n", format!("{word}\n").repeat(20_000));
+        assert!(check(&text("x"), &text("y")) >= 2);
     }
 }

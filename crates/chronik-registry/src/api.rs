@@ -93,7 +93,7 @@ pub fn respond(state: &State, request: &Request, environment: Environment<'_>) -
         let call = Call {
             state,
             request,
-            query: Query::parse(&request.query)?,
+            query: Query::parse(&request.query),
             context: route.context,
             parser: Parser::new(state),
             environment,

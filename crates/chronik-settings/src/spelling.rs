@@ -1,43 +1,10 @@
 //! Normalizes the ways in which people write values: with units, in any case, and with spaces.
 //!
-//! A node stores and reports only the plain form, which Kafka's tools can parse. Out of scope: the bare units `K`, `M`
-//! and `G`, because they are powers of 1024 in Java and powers of 1000 in Kubernetes.
+//! A node stores and reports only the plain form, which Kafka's tools can parse.
+
+use chronik_types::units::{SIZE, TIME, Units};
 
 use crate::setting::{Kind, Setting};
-
-/// The units of one quantity.
-struct Units {
-    /// For each unit, its names in lower case and its size in milliseconds or bytes.
-    sizes: &'static [(&'static [&'static str], u128)],
-    help: &'static str,
-}
-
-const TIME: Units = Units {
-    sizes: &[
-        (&["ms"], 1),
-        (&["s", "sec", "second", "seconds"], 1000),
-        (&["m", "min", "minute", "minutes"], 60_000),
-        (&["h", "hour", "hours"], 3_600_000),
-        (&["d", "day", "days"], 86_400_000),
-        (&["w", "week", "weeks"], 604_800_000),
-    ],
-    help: "ms, s, m, h, d or w",
-};
-
-const SIZE: Units = Units {
-    sizes: &[
-        (&["b"], 1),
-        (&["kib", "ki"], 1 << 10),
-        (&["mib", "mi"], 1 << 20),
-        (&["gib", "gi"], 1 << 30),
-        (&["tib", "ti"], 1 << 40),
-        (&["kb"], 1000),
-        (&["mb"], 1_000_000),
-        (&["gb"], 1_000_000_000),
-        (&["tb"], 1_000_000_000_000),
-    ],
-    help: "B, KiB, MiB, GiB, TiB, or KB, MB, GB, TB for powers of 1000",
-};
 
 impl Setting {
     /// Returns the plain form of a value, or the reason why the value is invalid.
@@ -69,27 +36,13 @@ impl Setting {
 /// trimmed.
 pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
     let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.');
-    let digits = digits.filter(|digits| *digits > 0 && text.parse::<f64>().is_err());
-    let Some(((units, base), digits)) = units_of(name).zip(digits) else {
+    let has_unit = text.starts_with(|c: char| c.is_ascii_digit() || c == '.') && text.parse::<f64>().is_err();
+    let Some((units, base)) = units_of(name).filter(|_| has_unit) else {
         return Ok(text.to_owned());
     };
-    let (number, unit) = text.split_at(digits);
-    let unit = unit.trim_start();
-    let per_second = unit.strip_suffix("/s");
-    let unit = per_second
-        .filter(|_| name.ends_with(".per.second") || name.ends_with(".throttled.rate"))
-        .unwrap_or(unit);
-    let lower = unit.to_ascii_lowercase();
-    let mut sizes = units.sizes.iter();
-    let found = sizes.find(|(names, _)| names.contains(&lower.as_str()));
-    // `M` is rejected, because it may mean months.
-    let Some((_, size)) = found.filter(|_| unit != "M") else {
-        return Err(format!("unknown unit {unit:?}; use {}", units.help));
-    };
-    scale(number, *size, base)
-        .map(|number| number.to_string())
-        .ok_or_else(|| "is too large, or not a whole number in the setting's own unit".to_owned())
+    let is_rate = name.ends_with(".per.second") || name.ends_with(".throttled.rate");
+    let text = text.strip_suffix("/s").filter(|_| is_rate).unwrap_or(text);
+    Ok(units.parse(text, base)?.to_string())
 }
 
 /// Returns the value to send for a topic or broker setting. A value that is not a number with a valid unit is only
@@ -103,14 +56,13 @@ pub fn quota_value(name: &str, text: &str) -> Result<f64, String> {
     let text = text.trim();
     let text = text.strip_suffix("/s").unwrap_or(text);
     let number = text.trim_end_matches(char::is_alphabetic);
-    let unit = text[number.len()..].to_lowercase();
-    let mut sizes = SIZE.sizes.iter().filter(|_| name.ends_with("_byte_rate"));
-    let size = sizes.find(|(names, _)| names.contains(&unit.as_str()));
+    let unit = &text[number.len()..];
+    let size = SIZE.size_of(unit).ok().filter(|_| name.ends_with("_byte_rate"));
     if size.is_none() && !unit.is_empty() {
         return Err("only a byte rate has a unit: kB, MB, GB, KiB, MiB or GiB".to_owned());
     }
     let value = number.trim_end().parse::<f64>().ok();
-    let value = value.map(|value| size.map_or(value, |(_, size)| (value * *size as f64).round()));
+    let value = value.map(|value| size.map_or(value, |size| (value * size as f64).round()));
     let value = value.filter(|value| value.is_finite() && *value > 0.0);
     value.ok_or_else(|| "the value must be a number above 0".to_owned())
 }
@@ -126,16 +78,6 @@ fn units_of(name: &str) -> Option<(&'static Units, u128)> {
         _ if name.contains(".bytes") || name.ends_with(".buffer.size") => Some((&SIZE, 1)),
         _ => None,
     }
-}
-
-/// Returns `number * size / base` for a decimal number, if the result is an integer.
-fn scale(number: &str, size: u128, base: u128) -> Option<u128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let shift = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let dividend = digits.checked_mul(size)?;
-    let divisor = shift.checked_mul(base)?;
-    dividend.is_multiple_of(divisor).then(|| dividend / divisor)
 }
 
 /// Rounds a fractional rate up to an integer, capped at `i64::MAX`. This is needed because Kafka's rates are doubles,

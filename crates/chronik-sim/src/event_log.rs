@@ -25,7 +25,6 @@ impl EventLog {
     /// The FNV-1a hash of the text, for comparing two logs.
     #[must_use]
     pub fn hash(&self) -> u64 {
-        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        self.0.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+        chronik_types::fnv1a(self.0.bytes())
     }
 }

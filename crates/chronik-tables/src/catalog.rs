@@ -72,10 +72,8 @@ impl Catalog {
             .map(|part| percent_decode_str(part).decode_utf8_lossy())
             .collect();
         let parts: Vec<_> = parts.iter().map(AsRef::as_ref).collect();
-        let has_parent = query.split('&').any(|pair| {
-            pair.strip_prefix("parent=")
-                .is_some_and(|parent| !parent.is_empty())
-        });
+        let has_parent = form_urlencoded::parse(query.as_bytes())
+            .any(|(name, value)| name == "parent" && !value.is_empty());
         match parts[..] {
             ["v1", "config"] => {
                 ok(&json!({"defaults": {}, "overrides": {}, "endpoints": ENDPOINTS}))

@@ -1,6 +1,8 @@
 //! Formats a distinguished name as Java's `X500Principal::getName` does (RFC 2253), because Kafka uses that text in
 //! principals and therefore in ACLs.
 
+use data_encoding::HEXLOWER;
+
 use crate::der::{self, Der, Element, SET};
 
 /// The attributes that Java writes by name. It writes all others as an OID and hexadecimal DER.
@@ -53,10 +55,7 @@ fn attribute(oid: &str, value: Element<'_>) -> String {
     let keyword = keyword.map(|(_, keyword)| *keyword);
     match keyword.zip(string(value)) {
         Some((keyword, text)) => format!("{keyword}={}", escape(&text)),
-        None => {
-            let digits = value.encoded.iter().map(|byte| format!("{byte:02x}"));
-            format!("{}=#{}", keyword.unwrap_or(oid), digits.collect::<String>())
-        }
+        None => format!("{}=#{}", keyword.unwrap_or(oid), HEXLOWER.encode(value.encoded)),
     }
 }
 

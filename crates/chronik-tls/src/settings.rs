@@ -155,9 +155,7 @@ impl TlsSettings {
                 .keys;
         }
         let password = self.key_password.as_deref().or(password);
-        let certified = with_password(password, |password| {
-            entries.certified_key(password.unwrap_or_default())
-        });
+        let certified = entries.certified_key(password.unwrap_or_default().trim());
         let of_key = self.key.as_ref().unwrap_or(store);
         certified.map(Some).map_err(|error| {
             TlsError(match error {
@@ -208,7 +206,8 @@ impl Store {
             Self::File(path) => read_file(path).map_err(|error| failed(error.to_string()))?,
             Self::Pem(text) => text.clone().into_bytes(),
         };
-        with_password(password, |password| Entries::read(&bytes, password))
+        // Kafka trims passwords too.
+        Entries::read(&bytes, password.map(str::trim))
             .map_err(|error| failed(self.explain(error, setting)))
     }
 
@@ -258,23 +257,6 @@ impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
-}
-
-/// Calls `open` with the password as given. If that fails, retries with the password as Kafka would read it from a
-/// properties file: trimmed, and with each double backslash replaced by a single one. Environment variables that were
-/// written for Kafka's container image use that escaped form.
-fn with_password<T, E>(
-    password: Option<&str>,
-    open: impl Fn(Option<&str>) -> Result<T, E>,
-) -> Result<T, E> {
-    open(password).or_else(|error| {
-        let as_kafka = password.map(|text| text.trim().replace(r"\\", r"\"));
-        if as_kafka.as_deref() == password {
-            Err(error)
-        } else {
-            open(as_kafka.as_deref()).map_err(|_| error)
-        }
-    })
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {

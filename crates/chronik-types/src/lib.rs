@@ -14,12 +14,14 @@ mod disk_fault;
 mod error_code;
 pub mod group_event;
 mod group_protocol;
+mod hash;
 mod id;
 mod progress_fault;
 mod security;
 mod time;
 mod topic_name;
 mod transaction;
+pub mod units;
 pub mod words;
 
 pub use byte_rate::ByteRate;
@@ -30,6 +32,7 @@ pub use decimal::Decimal;
 pub use disk_fault::DiskFault;
 pub use error_code::ErrorCode;
 pub use group_protocol::GroupProtocol;
+pub use hash::fnv1a;
 pub use id::{
     BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,

@@ -23,12 +23,25 @@ pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
 /// A path or name as one word of a shell command, in quotes if it needs them.
 pub fn shell_word(word: impl fmt::Display) -> String {
     let word = word.to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.,/:@%+=".contains(c);
-    // A word with a leading equals sign needs quotes, because zsh would expand it.
-    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
-        return word;
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(&word);
+    quoted.expect("only NUL is an error").into_owned()
+}
+
+/// Whether a text matches a pattern in which `*` stands for any text.
+pub fn matches_pattern(pattern: &str, text: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('*') else {
+        return pattern == text;
+    };
+    let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
+    let rest = text
+        .strip_prefix(start)
+        .and_then(|rest| rest.strip_suffix(end));
+    rest.and_then(|rest| {
+        middle
+            .split('*')
+            .try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))
+    })
+    .is_some()
 }
 
 /// Formats a count with its noun, such as `1 move` or `2 moves`.

@@ -1,12 +1,11 @@
 //! The principals, resources and operations that the options of `chronik acl` select.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use chronik_access::{check_new_acl, parse_principal};
 use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, CLUSTER_NAME, PatternFilter, PatternType, Permission,
-    ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard,
+    ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard, is_address_range,
 };
 use chronik_types::{Groups, Principal};
 use clap::builder::{NonEmptyStringValueParser, Resettable};
@@ -141,12 +140,7 @@ fn flag_values(operations: &[AclOperation]) -> String {
 /// Accepts an IP address, a CIDR network or `*`. Host names are rejected, because a broker would store such an ACL but
 /// never match a client with it.
 fn parse_host(text: &str) -> Result<String, String> {
-    let (address, prefix) = text.split_once('/').unwrap_or((text, "0"));
-    let is_valid = match (address.parse::<IpAddr>(), prefix.parse::<u8>()) {
-        (Ok(address), Ok(prefix)) => prefix <= if address.is_ipv4() { 32 } else { 128 },
-        _ => text == WILDCARD,
-    };
-    if is_valid {
+    if is_address_range(text) {
         Ok(text.to_owned())
     } else {
         Err("expected an IP address, a CIDR network or '*'".to_owned())

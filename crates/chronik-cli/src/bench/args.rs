@@ -7,6 +7,7 @@ use chronik_client::Acks;
 use chronik_protocol::Codec;
 use chronik_types::TransactionVersion;
 use clap::{Arg, ArgMatches, value_parser};
+use chronik_types::units::SIZE;
 
 use super::super::{Failure, cluster, load_test};
 use crate::args::{duration, flag, option, positive_duration, value};
@@ -274,17 +275,8 @@ fn rate(text: &str) -> Result<Option<u64>, String> {
 }
 
 fn size(text: &str) -> Result<usize, String> {
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit {
-        "" | "B" => Some(1),
-        "KiB" => Some(1 << 10),
-        "MiB" => Some(1 << 20),
-        _ => None,
-    };
-    let bytes = unit.and_then(|unit| number.parse::<usize>().ok()?.checked_mul(unit));
+    let bytes = text.parse().or_else(|_| SIZE.parse(text, 1))?;
+    let bytes = usize::try_from(bytes).ok();
     let bytes = bytes.filter(|bytes| (1..=SIZE_MAX).contains(bytes));
     bytes.ok_or_else(|| "expected 1 byte to 32MiB, such as 100, 64KiB or 1MiB".to_owned())
 }

@@ -4,7 +4,6 @@
 //! name. Startup fails only on an unknown variable that was meant to restrict access. Warnings name variables, but
 //! never show their values.
 
-mod escapes;
 mod image;
 
 use std::ffi::OsString;
@@ -32,7 +31,7 @@ pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
     warnings: &mut Vec<String>,
 ) -> Result<RawSettings, String> {
-    let mut variables = image::rewrite(variables.into_iter().collect(), warnings);
+    let mut variables = image::rewrite(variables.into_iter().collect());
     variables.sort();
     let mut given = Vec::new();
     let mut unused = Vec::new();

@@ -47,7 +47,7 @@ pub(crate) fn parse_value(text: &str) -> String {
 }
 
 /// Whether a line ends with a backslash that is not escaped itself.
-pub(crate) fn continues(line: &str) -> bool {
+fn continues(line: &str) -> bool {
     line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1
 }
 

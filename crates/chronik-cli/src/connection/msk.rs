@@ -15,6 +15,7 @@ use chronik_records::time::rfc3339;
 use hmac::{Hmac, Mac};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
+use data_encoding::HEXLOWER;
 
 use super::secret::cloud_access;
 use super::settings::{AWS_INSTANCE, AWS_PROFILE, Settings};
@@ -85,13 +86,6 @@ pub(super) fn signer(settings: &Settings) -> Result<Arc<Signer>, Failure> {
     Ok(Arc::new(Signer { identity, region }))
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 fn hmac(key: &[u8], text: &str) -> Vec<u8> {
     let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.chain_update(text).finalize().into_bytes().to_vec()
@@ -127,19 +121,19 @@ fn presign(keys: &AwsKeys, region: &str, host: &str, now_ms: i64) -> Query {
     let request = format!(
         "GET\n/\n{}\nhost:{host}\n\nhost\n{}",
         encoded(&query),
-        hex(&Sha256::digest(""))
+        HEXLOWER.encode(&Sha256::digest(""))
     );
     let signed = format!(
         "{ALGORITHM}\n{time}\n{}\n{}",
         scope.join("/"),
-        hex(&Sha256::digest(request))
+        HEXLOWER.encode(&Sha256::digest(request))
     );
     let key = scope
         .iter()
         .fold(format!("AWS4{}", keys.secret).into_bytes(), |key, part| {
             hmac(&key, part)
         });
-    query.insert("X-Amz-Signature", hex(&hmac(&key, &signed)));
+    query.insert("X-Amz-Signature", HEXLOWER.encode(&hmac(&key, &signed)));
     query
 }
 

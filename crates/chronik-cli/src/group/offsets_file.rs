@@ -19,28 +19,34 @@ pub(super) fn read(path: &str, group: &str) -> Result<Offsets, String> {
 
 fn parse(text: &str, group: &str) -> Result<Offsets, String> {
     let mut offsets = Offsets::new();
-    for (number, line) in (1..)
-        .zip(text.lines())
-        .filter(|(_, line)| !line.trim().is_empty())
-    {
-        // Only a group's name can contain a separator, and it comes first.
-        let fields: Vec<_> = line
-            .rsplitn(4, [',', ';'])
-            .map(|field| field.trim().trim_matches('"'))
-            .collect();
+    // Spreadsheets in many countries separate fields with semicolons. Only a group's name can contain a separator.
+    let delimiter = text.bytes().rfind(|byte| b",;".contains(byte));
+    let mut reader = csv::ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .trim(csv::Trim::All)
+        .delimiter(delimiter.unwrap_or(b','))
+        .from_reader(text.as_bytes());
+    for record in reader.records() {
+        let record = record.map_err(|error| error.to_string())?;
+        let number = record.position().map_or(0, csv::Position::line);
+        let fields: Vec<_> = record.iter().rev().skip_while(|field| field.is_empty()).collect();
         let invalid = || format!("line {number} is not TOPIC,PARTITION,OFFSET");
-        let [offset, partition, topic, of_group @ ..] = &fields[..] else {
-            return Err(invalid());
+        let (offset, partition, topic, of_group) = match fields[..] {
+            [] => continue,
+            [offset, partition, topic] => (offset, partition, topic, group),
+            [offset, partition, topic, of_group] => (offset, partition, topic, of_group),
+            _ => return Err(invalid()),
         };
         let is_header = offsets.is_empty() && partition.eq_ignore_ascii_case("partition");
-        if is_header || of_group.first().is_some_and(|name| *name != group) {
+        if is_header || of_group != group {
             continue;
         }
         let (Ok(partition @ 0..), Ok(offset @ 0..)) = (partition.parse(), offset.parse()) else {
             return Err(invalid());
         };
         if offsets
-            .insert(((*topic).to_owned(), PartitionId::new(partition)), offset)
+            .insert((topic.to_owned(), PartitionId::new(partition)), offset)
             .is_some_and(|earlier| earlier != offset)
         {
             return Err(format!(
@@ -112,6 +118,7 @@ mod tests {
         )]));
         for text in [
             "orders,1,7\n\n",
+            "orders,1,7,\n,,,\n",
             "\"a,b\",orders,1,7\nother,orders,1,9",
             "Topic;Partition;Offset\n\"orders\"; 1; 7",
         ] {
@@ -126,5 +133,7 @@ mod tests {
         ] {
             assert!(parse(text, "a,b").is_err(), "{text}");
         }
+        let error = parse("orders,0,7\norders,1,x,\n", "a").unwrap_err();
+        assert_eq!(error, "line 2 is not TOPIC,PARTITION,OFFSET");
     }
 }

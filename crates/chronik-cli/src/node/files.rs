@@ -19,6 +19,7 @@ use std::path::Path;
 use chronik_io::text::decode_config;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
+use data_encoding::HEXLOWER;
 
 use crate::cluster_folder::node_file::NodeFile;
 use crate::cluster_folder::{self, CONFIG, ENVIRONMENT, SECRET};
@@ -297,8 +298,5 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn hash(content: &[u8]) -> String {
-    Sha256::digest(content)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    HEXLOWER.encode(&Sha256::digest(content))
 }

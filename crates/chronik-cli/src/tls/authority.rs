@@ -12,6 +12,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use data_encoding::HEXLOWER;
 
 const NAME_PREFIX: &str = "Chronik CA ";
 const DAY_SECONDS: u64 = 86_400;
@@ -30,8 +31,7 @@ impl Authority {
     pub(crate) fn create() -> Result<Self, String> {
         let key = new_key()?;
         // Add a part of the public key to the name, because two CAs in one trust store must have different names.
-        let unique = key.public_key_raw().iter().skip(1).take(4);
-        let unique: String = unique.map(|byte| format!("{byte:02x}")).collect();
+        let unique = HEXLOWER.encode(&key.public_key_raw()[1..5]);
         let not_after = now() + CA_DAYS * DAY_SECONDS;
         let params = ca_params(&format!("{NAME_PREFIX}{unique}"), not_after);
         Ok(Self {

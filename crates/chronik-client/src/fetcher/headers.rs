@@ -1,7 +1,7 @@
 //! Enforces the limit on headers per record before the records are decoded. Decoding first would be too costly, because
 //! a header of two bytes on the wire takes 64 bytes in memory.
 
-use chronik_protocol::{BatchError, BatchHeader, Codec, CodecLimits, recompress};
+use chronik_protocol::{BatchError, BatchHeader, Codec, CodecLimits, recompress, take_varint};
 
 /// The size of a batch's header.
 const RECORDS_AT: usize = 61;
@@ -36,27 +36,17 @@ pub(super) fn check(
 /// delta, the key and the value.
 fn header_count(record: &[u8]) -> Option<i64> {
     let mut rest = record.get(1..)?;
-    varint(&mut rest)?;
-    varint(&mut rest)?;
+    take_varint(&mut rest)?;
+    take_varint(&mut rest)?;
     field(&mut rest)?;
     field(&mut rest)?;
-    varint(&mut rest)
+    take_varint(&mut rest)
 }
 
 /// Consumes a length-prefixed field. A null field is returned as empty.
 fn field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = usize::try_from(varint(bytes)?).unwrap_or(0);
+    let length = usize::try_from(take_varint(bytes)?).unwrap_or(0);
     let (field, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(field)
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<i64> {
-    let last = bytes.iter().take(10).position(|byte| *byte < 0x80)?;
-    let (digits, rest) = bytes.split_at(last + 1);
-    *bytes = rest;
-    let zigzag = digits
-        .iter()
-        .rfold(0_u64, |high, digit| (high << 7) | u64::from(digit & 0x7f));
-    Some((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
 }

@@ -14,6 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
+use data_encoding::HEXLOWER;
 
 use super::{Secret, SecurityError};
 
@@ -77,7 +78,7 @@ pub(crate) fn random_text() -> String {
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.expect("getrandom does not fail on a running system");
     // Encode the bytes as hexadecimal, because some brokers accept only letters and digits in a nonce.
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&bytes)
 }
 
 /// An exchange that waits for the server-first message.

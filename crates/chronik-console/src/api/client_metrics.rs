@@ -37,7 +37,7 @@ pub(super) async fn describe(call: &Call) -> Outcome {
         .name()?
         .parse()
         .map_err(|_| ApiError::invalid("`name` is not a client instance id"))?;
-    let node = call.parameter("node")?.and_then(|text| text.parse().ok());
+    let node = call.parameter("node").and_then(|text| text.parse().ok());
     let node: i32 = node.ok_or_else(|| ApiError::invalid("`node` is not a node id"))?;
     let request = NodeRequest::Report(Report::ClientMetrics(id));
     let failed = |why: String| ApiError::unavailable(format!("node {node} did not respond: {why}"));

@@ -35,7 +35,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
         .iter()
         .map(|group| (group, states.partitions(&group.group)))
         .collect();
-    if let Some(topic) = call.parameter("topic")? {
+    if let Some(topic) = call.parameter("topic") {
         rows.retain_mut(|(_, partitions)| {
             let partitions = partitions.get_or_insert_default();
             partitions.retain(|progress| progress.partition_key.0 == topic);

@@ -95,7 +95,7 @@ pub(super) async fn traffic(call: &Call) -> Outcome {
 }
 
 pub(super) async fn topic_traffic(call: &Call) -> Outcome {
-    counters(call, Report::TopicTraffic(call.parameter("topic")?)).await
+    counters(call, Report::TopicTraffic(call.parameter("topic"))).await
 }
 
 /// Returns each node's counters. They are not summed, because a node's counters reset when it restarts.

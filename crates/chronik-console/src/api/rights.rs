@@ -12,8 +12,8 @@ use crate::registry::Right;
 pub(super) async fn list(call: &Call) -> Outcome {
     use AclOperation::{Alter, AlterConfigs, Create, Delete, Read, Write};
     let may = |operation, resource: Resource<'_>| call.user.may(operation, resource);
-    let topic = call.parameter("topic")?;
-    let group = call.parameter("name")?;
+    let topic = call.parameter("topic");
+    let group = call.parameter("name");
     let mut rights = json!({});
     let mut set = |action: &str, is_allowed: bool, needs: &str| {
         rights[action] = match call.read_only_reason {
@@ -48,7 +48,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             set(action, is_allowed, &needs);
         }
     }
-    if let Some(subject) = call.parameter("subject")? {
+    if let Some(subject) = call.parameter("subject") {
         for (action, right) in [
             ("register_schema", Right::Register),
             ("configure_subject", Right::Configure),

@@ -28,13 +28,13 @@ const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) async fn list(call: &Call) -> Outcome {
     let registry = call.registry()?;
-    let prefix = call.parameter("topic")?.map(|topic| topic + "-");
+    let prefix = call.parameter("topic").map(|topic| topic + "-");
     let deleted = if call.flag("deleted")? {
         Deleted::Included
     } else {
         Deleted::Hidden
     };
-    let search = call.parameter("search")?.unwrap_or_default().to_lowercase();
+    let search = call.parameter("search").unwrap_or_default().to_lowercase();
     let offset: usize = call.number("offset")?.unwrap_or(0);
     let mut names = registry
         .subjects(prefix.as_deref().unwrap_or_default(), deleted)

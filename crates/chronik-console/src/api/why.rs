@@ -25,7 +25,7 @@ pub(super) async fn clients(call: &Call) -> Outcome {
 }
 
 pub(super) async fn client_usage(call: &Call) -> Outcome {
-    let topic = call.parameter("topic")?;
+    let topic = call.parameter("topic");
     super::respond(
         call.cluster
             .client
@@ -48,7 +48,7 @@ pub(super) async fn events(call: &Call) -> Outcome {
 }
 
 pub(super) async fn transactions(call: &Call) -> Outcome {
-    let topic = call.parameter("topic")?;
+    let topic = call.parameter("topic");
     let client = &call.cluster.client;
     let mut found = Box::pin(client.open_transactions(topic.as_deref())).await?;
     found.open.sort_by_key(|open| open.started);

@@ -4,6 +4,12 @@ use core::net::IpAddr;
 
 use super::WILDCARD;
 
+/// Whether the host of an ACL is an IP address, a network in CIDR notation, or the wildcard.
+#[must_use]
+pub fn is_address_range(host: &str) -> bool {
+    Network::parse(host).is_some()
+}
+
 /// A range of addresses. An IPv4 address is held as its IPv4-mapped IPv6 address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Network {

@@ -184,11 +184,7 @@ pub(crate) fn new_id(join: &JoinGroup) -> Str {
 
 /// Formats a UUID as Java does.
 fn hyphenated(uuid: Uuid) -> String {
-    let hex: String = uuid
-        .as_bytes()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let hex = format!("{:032x}", u128::from_be_bytes(*uuid.as_bytes()));
     let parts = [
         &hex[..8],
         &hex[8..12],

@@ -70,18 +70,12 @@ impl State {
     /// Returns an FNV-1a hash of the ids and partition counts of the subscribed topics. The hash is stored in the log.
     /// If a coordinator that computes it differently loads the group, the group rebalances once.
     pub(super) fn topics_hash(&self, cluster: &dyn ClusterMetadata) -> i64 {
-        let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-        for (id, partitions) in self
-            .subscribed_topics()
-            .filter_map(|name| cluster.topic(name))
-        {
+        let topics = self.subscribed_topics().filter_map(|name| cluster.topic(name));
+        let bytes = topics.flat_map(|(id, partitions)| {
             let id = *id.get().as_bytes();
-            let count = (partitions as u64).to_be_bytes();
-            for byte in id.into_iter().chain(count) {
-                hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-            }
-        }
-        i64::from_be_bytes(hash.to_be_bytes())
+            id.into_iter().chain((partitions as u64).to_be_bytes())
+        });
+        chronik_types::fnv1a(bytes).cast_signed()
     }
 
     /// Runs the assignor, and returns the targets that differ from the stored ones.

@@ -20,9 +20,7 @@ impl Owner {
         if *principal == Principal::anonymous() {
             return Self::default();
         }
-        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        let hash = principal.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, step);
-        Self(i64::from_be_bytes(hash.to_be_bytes()))
+        Self(chronik_types::fnv1a(principal.as_str().bytes()).cast_signed())
     }
 }
 

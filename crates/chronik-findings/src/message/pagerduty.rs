@@ -28,10 +28,8 @@ pub(super) fn destination(url: &str) -> (String, Option<String>) {
             rest.split('/').next().map(str::to_owned),
         );
     }
-    let key = query
-        .split('&')
-        .find_map(|parameter| parameter.strip_prefix("routing_key="));
-    (address.to_owned(), key.map(str::to_owned))
+    let key = form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "routing_key");
+    (address.to_owned(), key.map(|(_, key)| key.into_owned()))
 }
 
 pub(super) fn requests(

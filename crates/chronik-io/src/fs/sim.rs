@@ -25,9 +25,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustix::io::Errno;
 use tokio::sync::Notify;
+use chronik_types::words::matches_pattern;
 
 pub use self::fault::{Counters, Fault, FaultId};
-use self::fault::{Faults, matches};
+use self::fault::Faults;
 use self::file::SimFile;
 use self::tree::{Inode, InodeId, Node, Tree};
 use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
@@ -239,7 +240,7 @@ impl SimDisk {
     /// to wait for the device.
     pub fn evict(&self, pattern: &str) {
         for (path, content) in self.lock().tree.files() {
-            if matches(pattern, &path.to_string_lossy()) {
+            if matches_pattern(pattern, &path.to_string_lossy()) {
                 content.evict();
             }
         }
@@ -255,7 +256,7 @@ impl SimDisk {
             .inodes()
             .map(|inode| (&inode.path, &inode.counters));
         for (path, counters) in present.chain(state.tree.gone()) {
-            if matches(pattern, &path.to_string_lossy()) {
+            if matches_pattern(pattern, &path.to_string_lossy()) {
                 sum.add(counters);
             }
         }

@@ -147,10 +147,7 @@ fn decoy_seed(stored: &Credentials, kind: &str, name: &str, mechanism: ScramMech
 
 /// Hashes with FNV-1a, which suffices because the seed is secret and the result only selects a model.
 fn rank(seed: &[u8], name: &str) -> u64 {
-    let bytes = name.bytes().chain(seed.iter().copied().take(16));
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
+    chronik_types::fnv1a(name.bytes().chain(seed.iter().copied().take(16)))
 }
 
 /// Builds a fake credential with the same iteration count and salt format as `model`. No password matches it, because

@@ -7,7 +7,7 @@ use std::path::Path;
 use chronik_io::text::decode_secret;
 use chronik_settings::Source;
 
-use super::{escapes, kafka_name};
+use super::kafka_name;
 use crate::config_sources::{RawSettings, kafka, properties};
 use crate::text_file;
 
@@ -30,33 +30,16 @@ const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
 type Variables = Vec<(OsString, OsString)>;
 
 /// Rewrites the variables' values to those that Kafka would see in its image. Also removes the variables that
-/// [`add_image_stores`] handles. Warnings never show a value.
-pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> Variables {
+/// [`add_image_stores`] handles.
+pub(super) fn rewrite(mut variables: Variables) -> Variables {
     variables.retain(|(variable, _)| SECRET_FILES.iter().all(|(name, ..)| variable != *name));
     for (variable, value) in &mut variables {
         let (Some(variable), Some(text)) = (variable.to_str(), value.to_str()) else {
             continue;
         };
         let name = variable.strip_prefix("KAFKA_").map(kafka_name);
-        let Some(name) = name.filter(|name| kafka::is_known(name)) else {
-            continue;
-        };
-        if !text.contains('\\') {
-            // A YAML block scalar ends with a line break, which Kafka trims.
-            if name.ends_with(".location") {
-                *value = text.trim().into();
-            }
-        } else if escapes::is_escaped(&name, text) {
+        if name.is_some_and(|name| kafka::is_known(&name)) {
             *value = properties::parse_value(text).into();
-            if name.ends_with("super.users") || name.ends_with("mapping.rules") {
-                warnings.push(format!(
-                    "{variable}: a backslash is read as an escape of a properties file, as in \
-                                       Kafka's image; a CHRONIK_* variable has no such ambiguity"
-                ));
-            }
-        } else if !text.contains("-----BEGIN") {
-            warnings.push(format!("{variable}: a backslash is taken literally, and not as an escape of a properties \
-                                   file as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
         }
     }
     variables
@@ -116,20 +99,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_kafka_variables_have_escapes_and_a_literal_backslash_gets_a_warning() {
-        let variables = |pairs: [(&str, &str); 3]| -> Variables {
-            Vec::from(pairs.map(|(name, value)| (name.into(), value.into())))
-        };
-        let given = [
-            ("KAFKA_LISTENERS", r"A\://\:1"),
-            ("CHRONIK_LISTENERS", r"A\://\:1"),
-            ("KAFKA_SSL_KEY_PASSWORD", r"hunter\2"),
-        ];
-        let mut warnings = Vec::new();
-        let rewritten = rewrite(variables(given), &mut warnings);
-        let expected = [("KAFKA_LISTENERS", "A://:1"), given[1], given[2]];
-        assert_eq!(rewritten, variables(expected));
-        assert!(warnings.len() == 1 && !warnings[0].contains("hunter"));
+    fn only_kafka_variables_have_escapes() {
+        for (name, value, meant) in [
+            ("KAFKA_LISTENERS", "A\\://\\:1,\\\r\n  B://:2\n", "A://:1,B://:2"),
+            ("CHRONIK_LISTENERS", r"A\://\:1", r"A\://\:1"),
+            ("KAFKA_SSL_KEY_PASSWORD", r"a\\b\=\u00f6", r"a\b=ö"),
+            ("KAFKA_SSL_KEYSTORE_KEY", "-----BEGIN\nMII\n", "-----BEGIN\nMII"),
+        ] {
+            let rewritten = rewrite(vec![(name.into(), value.into())]);
+            assert_eq!(rewritten, [(name.into(), meant.into())]);
+        }
     }
 
     #[test]

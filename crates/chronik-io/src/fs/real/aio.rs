@@ -23,6 +23,7 @@ use bytes::Bytes;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
+use rustix::event::{EventfdFlags, eventfd};
 
 use super::direct::{BLOCK_BYTES, aligned};
 use crate::fs::IoFuture;
@@ -153,11 +154,7 @@ fn check(result: libc::c_long) -> io::Result<libc::c_long> {
 
 impl Context {
     fn new() -> io::Result<Self> {
-        // SAFETY: the call takes no pointers.
-        let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
-        check(fd.into())?;
-        // SAFETY: the descriptor is new, so it has no other owner.
-        let fd = unsafe { OwnedFd::from_raw_fd(fd) };
+        let fd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         // SAFETY: the `AsyncFd` owns the descriptor, so it stays open and unchanged while it is registered.
         let completed = unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }?;
         let mut id: libc::c_ulong = 0;

@@ -12,9 +12,7 @@ use super::direct::{BLOCK_BYTES, aligned, reopen};
 /// are still being read from the disk. `mincore` is accurate only if the process owns the file or may write it.
 #[allow(unsafe_code)]
 pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
-    // SAFETY: the call takes no pointers.
-    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) });
-    let Ok(page @ 1..) = page else { return false };
+    let page = rustix::param::page_size();
     let before = offset % page as u64;
     let (Ok(start), Ok(before)) = ((offset - before).try_into(), usize::try_from(before)) else {
         return false;

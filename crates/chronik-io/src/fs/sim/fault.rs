@@ -6,6 +6,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use chronik_types::words::matches_pattern;
+
 /// A fault that affects the files (and, for syncs, the directories) whose path matches a pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
@@ -129,35 +131,16 @@ impl Faults {
         }
         let path = path.to_string_lossy();
         let found = self.active.iter_mut().rev().find(|active| {
-            active.left != Some(0) && pick(active) && matches(&active.pattern, &path)
+            active.left != Some(0) && pick(active) && matches_pattern(&active.pattern, &path)
         })?;
         found.left = found.left.map(|left| left - 1);
         Some(found)
     }
 }
 
-/// Whether `text` matches `pattern`, in which each `*` matches any characters, including slashes.
-pub(super) fn matches(pattern: &str, text: &str) -> bool {
-    let Some((head, rest)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
-    let Some(mut text) = text.strip_prefix(head) else {
-        return false;
-    };
-    let mut parts: Vec<_> = rest.split('*').collect();
-    let tail = parts.pop().unwrap_or_default();
-    for part in parts {
-        match text.find(part) {
-            Some(at) => text = &text[at + part.len()..],
-            None => return false,
-        }
-    }
-    text.ends_with(tail)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::matches;
+    use super::matches_pattern;
 
     #[test]
     fn a_star_stands_for_any_characters() {
@@ -174,7 +157,7 @@ mod tests {
             ("*x*", "/a/b/c", false),
             ("/aa*a", "/aa", false),
         ] {
-            assert_eq!(matches(pattern, text), expected, "{pattern} on {text}");
+            assert_eq!(matches_pattern(pattern, text), expected, "{pattern} on {text}");
         }
     }
 }

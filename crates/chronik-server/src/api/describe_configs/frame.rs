@@ -15,6 +15,7 @@ use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResponse, DescribeConfigsResult,
 };
 use chronik_protocol::{EncodeError, Encoder, Message, Rope};
+use chronik_protocol::put_unsigned_varint;
 
 /// The memory overhead of a resource besides its encoded bytes: two chunks and an error code.
 const RESOURCE_BYTES: usize = 256;
@@ -104,14 +105,6 @@ impl FrameBuilder {
     fn is_flexible(&self) -> bool {
         DescribeConfigsResponse::FIRST_FLEXIBLE.is_some_and(|first| self.version >= first)
     }
-}
-
-fn put_unsigned_varint(bytes: &mut Vec<u8>, mut value: u32) {
-    while value >= 0x80 {
-        bytes.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    bytes.push(value.to_le_bytes()[0]);
 }
 
 #[cfg(test)]
