@@ -122,36 +122,31 @@ pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
     results.into_iter().collect()
 }
 
-/// The `verify --full` stage that runs a rolling upgrade from each old commit. `deadline` applies to each step.
+/// The `verify --full` stage that runs a rolling upgrade from the last release. `deadline` applies to each step.
 pub(crate) fn run_upgrade(log: &Path, deadline: Duration) -> Result<(), String> {
-    let mut runs = upgrades(None, log, deadline)?;
-    runs.iter_mut()
-        .try_for_each(|run| run_logged(run, log, deadline))
+    run_logged(&mut upgrade_command(None, log, deadline)?, log, deadline)
 }
 
 fn upgrade_shown(old_binary: Option<&Path>) -> Result<(), String> {
     let log = target().join("accept/upgrade-build.log");
     let _ = std::fs::remove_file(&log);
     eprintln!("building; the log is {}", log.display());
-    let mut runs = upgrades(old_binary, &log, UPGRADE_STEP_MAX)
+    let mut run = upgrade_command(old_binary, &log, UPGRADE_STEP_MAX)
         .map_err(|reason| format!("{}\n{reason}", tail(&log, 40)))?;
-    runs.iter_mut().try_for_each(run_shown_to_end)
+    run_shown_to_end(&mut run)
 }
 
-/// Builds the binaries, and returns the commands that upgrade a cluster from each old binary to the new one.
-fn upgrades(given: Option<&Path>, log: &Path, deadline: Duration) -> Result<Vec<Command>, String> {
-    let old = match given {
-        Some(path) => vec![existing(path)?],
-        None => upgrade::old_binaries(log, deadline)?,
-    };
+/// Builds the binaries, and returns the command that upgrades a cluster from the old binary to the new one.
+fn upgrade_command(
+    given: Option<&Path>,
+    log: &Path,
+    deadline: Duration,
+) -> Result<Command, String> {
+    let old = given.map_or_else(|| upgrade::old_binary(log, deadline), existing)?;
     run_logged(&mut build_tested(), log, deadline)?;
-    let from = |old: &PathBuf| {
-        let mut run = short(UPGRADE)?;
-        run.args(["--only", upgrade::part_for(old)]);
-        run.arg("--old-binary").arg(old);
-        Ok(run)
-    };
-    old.iter().map(from).collect()
+    let mut run = short(UPGRADE)?;
+    run.arg("--old-binary").arg(old);
+    Ok(run)
 }
 
 /// Returns the command for the short form of a run, on the debug build.

@@ -148,7 +148,6 @@ pub(crate) struct GroupPartition<'a> {
     pub(crate) lost: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failed_jobs: Option<i64>,
-    pub(crate) member: Option<&'a String>,
     pub(crate) members: Vec<&'a str>,
 }
 

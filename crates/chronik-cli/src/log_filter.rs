@@ -1,6 +1,6 @@
 //! Reads `chronik.log.level`: a level, or a filter with a level for each logger.
 
-use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER, with_logger_aliases};
+use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER};
 use tracing_subscriber::EnvFilter;
 
 /// The logger of the Raft library.
@@ -24,7 +24,7 @@ pub fn directives(level: &str) -> Result<String, String> {
         parts.push(format!("{OPENRAFT}=error"));
     }
     let text = parts.join(",");
-    EnvFilter::try_new(with_logger_aliases(&text)).map_err(|error| invalid(error.to_string()))?;
+    EnvFilter::try_new(&text).map_err(|error| invalid(error.to_string()))?;
     Ok(text)
 }
 

@@ -107,13 +107,6 @@ async fn collect(
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(explain(error));
             }
-            Err(ClientError::Closed { .. }) => {
-                add(
-                    "not_checked",
-                    "the node closed the connection; upgrade it if it runs release 0.1.0"
-                        .to_owned(),
-                );
-            }
             Err(error) => add("not_checked", cluster::words(&error)),
         }
     }

@@ -63,9 +63,6 @@ pub struct MoveProgress<'a> {
 pub struct Status<'a> {
     pub(crate) cluster_id: &'a str,
     pub(crate) healthy: bool,
-    pub(crate) problems: Vec<String>,
-    pub(crate) warnings: Vec<String>,
-    pub(crate) notes: Vec<String>,
     pub(crate) findings: &'a [chronik_findings::Finding],
     pub(crate) metadata: Option<Quorum>,
     pub(crate) feature_level: Option<i16>,

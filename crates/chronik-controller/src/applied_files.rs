@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, NodeId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId};
 
 use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
@@ -187,13 +187,10 @@ impl<'a> AppliedFiles<'a> {
         self.exist() && items.get(SALT).is_some_and(|salt| *salt != self.salt())
     }
 
-    /// Whether this node's files may have been applied without being recorded. That can happen under an older release,
-    /// or in the original cluster if this one was restored from a backup.
+    /// Whether files may have been applied without being recorded, in the cluster from whose backup this one was restored.
     #[must_use]
-    pub fn are_unrecorded(self, node: NodeId) -> bool {
-        let is_upgraded =
-            self.get(&node_key(node)).is_none() && !self.0.has_level(ChronikVersion::AppliedFiles);
-        is_upgraded || (self.get(RESTORED).is_some() && !self.exist())
+    pub fn are_unrecorded(self) -> bool {
+        self.get(RESTORED).is_some() && !self.exist()
     }
 
     /// Returns `items` with each [`COMPLETE`] marker expanded: every recorded item that has the marker's prefix but is
@@ -269,24 +266,9 @@ impl<'a> AppliedFiles<'a> {
         (Some(new.as_str()) != stored).then_some(new)
     }
 
-    /// Fails while a node runs an older release: an older controller rejects the histories, and an older broker would
-    /// let a client write them.
-    pub fn check_support(self) -> ItemResult<()> {
-        match self.0.running_node_without(ChronikVersion::AppliedFiles) {
-            Some(node) => Err(ApiError::new(
-                ErrorCode::UnsupportedVersion,
-                format!(
-                    "the cluster cannot record applied files while node {node} runs an older release"
-                ),
-            )),
-            None => Ok(()),
-        }
-    }
-
     /// Returns the metadata records for an alteration. The controller appends to the histories, rather than the sender,
     /// because nodes that start at the same time record the same items and would overwrite each other.
     pub(crate) fn records(self, alteration: &ConfigAlteration) -> ItemResult<Vec<MetadataRecord>> {
-        self.check_support()?;
         if self
             .0
             .configs(&alteration.resource)

@@ -293,9 +293,9 @@ impl Controller {
             }
         };
         crate::record_losses::add_for_unclean_elections(image, &mut records);
-        let level = image.feature(ChronikVersion::NAME);
+        let is_allowed = |level| level == ChronikVersion::Baseline || image.has_level(level);
         debug_check!(
-            level.is_none_or(|level| records.iter().all(|record| record.level() as i16 <= level)),
+            records.iter().all(|record| is_allowed(record.level())),
             "a record needs a level that is not finalised: {records:?}"
         );
         Decision { records, response }
@@ -374,9 +374,7 @@ fn automatic_election<'a>(
     lost: Option<(NodeId, Loss)>,
 ) -> Election<'a> {
     let mut rules = election(image, topic, is_active, lost);
-    if image.has_level(ChronikVersion::DiskFaults)
-        && !BrokenVariant::ElectsWithoutLogEnds.is_active()
-    {
+    if !BrokenVariant::ElectsWithoutLogEnds.is_active() {
         let lost = image
             .brokers()
             .filter(|broker| image.is_lost_voter(broker.node, broker.directory_id));

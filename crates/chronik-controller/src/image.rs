@@ -21,7 +21,6 @@ use chronik_types::{
 use imbl::{OrdMap, OrdSet, Vector};
 
 pub use apply::ApplyOutcome;
-pub use levels::Capability;
 pub(crate) use trash::RESTORED;
 pub use trash::TrashRules;
 
@@ -167,12 +166,10 @@ impl MetadataImage {
     }
 
     /// The summary of this image's decisions, which other nodes compare with their own to detect a fork of the metadata
-    /// log. Returns `None` until the feature level supports this comparison.
+    /// log. Returns `None` before the first decision.
     #[must_use]
     pub fn history(&self) -> Option<History> {
-        let end = self
-            .last_decision
-            .filter(|_| self.has_level(ChronikVersion::Histories))?;
+        let end = self.last_decision?;
         Some(History {
             end,
             marks: self.marks.clone(),

@@ -66,9 +66,7 @@ pub use entry::{EntryTooLarge, MetadataEntry};
 pub use error::{ApiError, ItemResult};
 pub use history::History;
 pub use image::delta::{MetadataDelta, TopicDelta};
-pub use image::{
-    ApplyOutcome, BrokerRegistration, Capability, MetadataImage, TopicImage, TrashRules,
-};
+pub use image::{ApplyOutcome, BrokerRegistration, MetadataImage, TopicImage, TrashRules};
 pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 pub use log_ends::choice::{ChosenLeader, LogTail, PendingElection};
 pub use log_ends::{LogEnd, LogEnds};

@@ -8,7 +8,7 @@
 //! chronik.missing.directory.NODE_ID = 1;DIRECTORY_ID
 //! ```
 
-use chronik_types::{ChronikVersion, DirectoryId, NodeId};
+use chronik_types::{DirectoryId, NodeId};
 
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionRegistration};
@@ -50,11 +50,7 @@ pub(crate) fn on_other_directory(
     let name = format!("chronik.missing.directory.{node}");
     let value = |directory: DirectoryId| format!("1;{directory}");
     let has_returned = image.config(&metadata_log(), &name) == Some(&value(now));
-    // Nodes keep the configurations of the metadata log that they do not know from level `AppliedFiles` on.
-    let may_store = image
-        .running_node_without(ChronikVersion::AppliedFiles)
-        .is_none();
-    if may_store && (has_returned || image.partitions_awaiting(node) == 0) {
+    if has_returned || image.partitions_awaiting(node) == 0 {
         records.push(MetadataRecord::ConfigChanged {
             resource: metadata_log(),
             name,

@@ -107,16 +107,12 @@ impl Operation {
         }
     }
 
-    /// Returns the `chronik.version` level that the controller must support to decode this operation. The metadata
-    /// records that an operation produces never need more than level 2.
+    /// Returns the `chronik.version` level that the controller must support to decode this operation.
     #[must_use]
     pub const fn level(&self) -> ChronikVersion {
         match self {
-            Self::RemoveNodeAndShrink(_) | Self::RecreatePartitions { .. } => {
-                ChronikVersion::Maintenance
-            }
             Self::GrowTopics => ChronikVersion::SafeDefaults,
-            _ => ChronikVersion::Operations,
+            _ => ChronikVersion::Baseline,
         }
     }
 

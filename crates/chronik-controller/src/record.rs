@@ -336,13 +336,8 @@ impl MetadataRecord {
     /// The lowest level of `chronik.version` at which the record may be written.
     pub(crate) fn level(&self) -> ChronikVersion {
         match self.kind() {
-            ..=kind::BROKER_DISK_CHANGED => ChronikVersion::Initial,
-            kind::BROKER_DISK_FAULT_CHANGED => ChronikVersion::DiskFaults,
-            kind::BROKER_ASIDE_CHANGED => ChronikVersion::Progress,
-            kind::CONTROLLER_ELECTED => ChronikVersion::Histories,
             kind::TOPIC_RENAMED | kind::TRASH_CHANGED => ChronikVersion::SafeDefaults,
-            kind::ACL_CHANGED.. => ChronikVersion::Security,
-            _ => ChronikVersion::Operations,
+            _ => ChronikVersion::Baseline,
         }
     }
 

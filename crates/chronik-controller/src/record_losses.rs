@@ -10,11 +10,9 @@
 //! ```
 //! The fields are the format version, the number of losses, and the first leader epoch in which no record was lost.
 
-use chronik_types::{
-    ChronikVersion, ErrorCode, LeaderEpoch, PartitionId, TRANSACTION_STATE, TopicId, TopicName,
-};
+use chronik_types::{LeaderEpoch, PartitionId, TRANSACTION_STATE, TopicId, TopicName};
 
-use crate::error::{ApiError, ItemResult};
+use crate::error::ItemResult;
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 use crate::registry_topic::{self, metadata_log};
@@ -81,20 +79,8 @@ pub(crate) fn decide(
     let topic = TopicId::new(topic.parse().ok()?);
     let partition = PartitionId::new(partition.parse().ok()?);
     let state = image.topic_by_id(topic)?.partition(partition)?;
-    Some(
-        match image.running_node_without(ChronikVersion::Decisions) {
-            Some(node) => Err(ApiError::new(
-                ErrorCode::UnsupportedVersion,
-                format!("node {node} runs an older release"),
-            )),
-            None => Ok(vec![increment_record(
-                image,
-                topic,
-                partition,
-                state.leader_epoch.next(),
-            )]),
-        },
-    )
+    let epoch = state.leader_epoch.next();
+    Some(Ok(vec![increment_record(image, topic, partition, epoch)]))
 }
 
 /// Appends a record that increments the loss count for each unclean election and each recreation in `records`.
@@ -113,13 +99,7 @@ pub(crate) fn add_for_unclean_elections(image: &MetadataImage, records: &mut Vec
             .topic_by_id(*topic)
             .filter(|known| holds_ids(&known.name))?;
         let is_new = known.partition(*partition)?.unclean_epoch != Some(epoch);
-        // Count the loss only if all running nodes support `AppliedFiles`. From that level on, a node preserves the
-        // metadata log's configurations even if it does not recognise them.
-        (is_new
-            && image
-                .running_node_without(ChronikVersion::AppliedFiles)
-                .is_none())
-        .then(|| increment_record(image, *topic, *partition, epoch))
+        is_new.then(|| increment_record(image, *topic, *partition, epoch))
     };
     let losses: Vec<_> = records.iter().filter_map(loss).collect();
     records.extend(losses);

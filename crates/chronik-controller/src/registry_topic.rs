@@ -12,7 +12,7 @@ use chronik_types::{ErrorCode, TopicName};
 
 use crate::config_def::{CLUSTER_METADATA, MIN_ISR};
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage, TopicImage};
+use crate::image::{MetadataImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
 /// The topic that holds the registry's records.
@@ -95,7 +95,6 @@ pub(crate) fn complete(
     if topic != TOPIC {
         return invalid(format!("{OWNED} applies only to the topic {TOPIC}."));
     }
-    image.check_level(Capability::Registry)?;
     if partitions != 1 {
         return invalid(format!(
             "The schema registry needs {TOPIC} with one partition, not {partitions}."

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use chronik_types::ErrorCode;
 
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage};
 use crate::registry_topic::is_true;
 
 /// Whether the schema ids of keys are checked.
@@ -70,13 +69,8 @@ pub fn turns_on(name: &str, value: &str) -> bool {
     matches!(name, KEY_VALIDATION | VALUE_VALIDATION) && is_true(value)
 }
 
-/// Validates the schema validation settings among a topic's new configurations. They are refused until the feature
-/// level supports the registry, because an older node would ignore them and accept any record.
-pub(crate) fn check(image: &MetadataImage, configs: &BTreeMap<String, String>) -> ItemResult<()> {
-    if !NAMES.iter().any(|name| configs.contains_key(*name)) {
-        return Ok(());
-    }
-    image.check_level(Capability::Registry)?;
+/// Validates the schema validation settings among a topic's new configurations.
+pub(crate) fn check(configs: &BTreeMap<String, String>) -> ItemResult<()> {
     let decodes = configs.get(PAYLOAD_VALIDATION).is_some_and(|v| is_true(v));
     if decodes && !configs.iter().any(|(name, value)| turns_on(name, value)) {
         let text = format!(

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_types::{ChronikVersion, ErrorCode, NodeId, PartitionId, TopicId, TopicName};
+use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId, TopicName};
 
 use crate::config_def::invalid_value;
 use crate::error::{ApiError, ItemResult};
@@ -64,8 +64,6 @@ pub struct TableSettings {
     pub retention: Option<Duration>,
     /// Set if this topic continues the table of a former topic with the same name. The value comes from [`RESUME`].
     pub takeover: Option<Takeover>,
-    /// Whether every node can write table format 2.
-    pub allows_format_2: bool,
     /// Whether a restore or a migration has copied records into the topic.
     pub is_imported: bool,
     /// The past erasures, from [`ERASURES`].
@@ -185,7 +183,6 @@ impl MetadataImage {
         let resume = configs.get(RESUME).and_then(|value| Resume::parse(value));
         Some(TableSettings {
             topic_id: topic.id,
-            allows_format_2: self.has_level(ChronikVersion::Safeguards),
             is_imported: self.imported(&topic.name).is_some(),
             erasures: configs
                 .get(ERASURES)

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage};
+use crate::image::MetadataImage;
 use crate::record::ConfigResource;
 use crate::registry_topic;
 
@@ -160,7 +160,7 @@ pub(crate) fn first_epoch(value: Option<&str>) -> LeaderEpoch {
     LeaderEpoch::new(value.and_then(|text| text.trim().parse().ok()).unwrap_or(0))
 }
 
-fn check_state(image: &MetadataImage, configs: &Configs) -> ItemResult<()> {
+fn check_state(configs: &Configs) -> ItemResult<()> {
     match WHILE_IMPORTING
         .into_iter()
         .find(|name| configs.contains_key(*name))
@@ -168,8 +168,7 @@ fn check_state(image: &MetadataImage, configs: &Configs) -> ItemResult<()> {
         Some(name) if !configs.contains_key(SOURCE) => {
             invalid(format!("Only a topic that is being imported has {name}."))
         }
-        Some(_) => image.check_level(Capability::CutOver),
-        None => Ok(()),
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -178,19 +177,14 @@ fn invalid(text: String) -> ItemResult<()> {
 }
 
 /// Checks the configurations of a new topic.
-pub(crate) fn check_creation(
-    image: &MetadataImage,
-    topic: &TopicName,
-    configs: &Configs,
-) -> ItemResult<()> {
+pub(crate) fn check_creation(topic: &TopicName, configs: &Configs) -> ItemResult<()> {
     if configs.contains_key(PROMOTED) {
         return invalid(format!("Only `chronik migrate promote` sets {PROMOTED}."));
     }
-    check_state(image, configs)?;
+    check_state(configs)?;
     let Some(source) = configs.get(SOURCE) else {
         return Ok(());
     };
-    image.check_level(Capability::Import)?;
     if source.trim().is_empty() || source.len() > SOURCE_BYTES_MAX {
         return invalid(format!("{SOURCE} must have 1 to {SOURCE_BYTES_MAX} bytes."));
     }
@@ -205,7 +199,6 @@ pub(crate) fn check_creation(
 /// Validates a change of a topic's configurations. If the change replaces all configurations (`replaces`), the existing
 /// import configurations are carried over into `after`.
 pub(crate) fn check_change(
-    image: &MetadataImage,
     before: &Configs,
     after: &mut Configs,
     replaces: bool,
@@ -240,7 +233,7 @@ pub(crate) fn check_change(
         (Some(_), Some(_)) if registry_topic::is_owned(after) => {
             "The topic is being imported: run `chronik migrate promote` before the schema registry gets it.".to_owned()
         }
-        (old, new) if old == new && is_kept => return check_state(image, after),
+        (old, new) if old == new && is_kept => return check_state(after),
         (None, Some(_)) => format!("{SOURCE} can be set only when a topic is created."),
         _ => format!("Only `chronik migrate promote` changes {SOURCE} and {PROMOTED}."),
     };

@@ -220,7 +220,7 @@ impl ShareGroup {
                     return Err(ErrorCode::UnknownTopicOrPartition);
                 }
                 let owner = ShareOwner::first(now.wall).successor(leader_epoch.get());
-                let initial = self.initial_partitions(shared, partition.topic);
+                let initial = self.initial_partitions(partition.topic);
                 let is_added = initial.is_some_and(|count| partition.index >= count);
                 let loaded =
                     ShareSnapshot::at(owner, if is_added { Offset::new(0) } else { start });
@@ -354,16 +354,15 @@ impl ShareGroup {
     ) {
         let own = self.states.get(&partition);
         let known = own.and_then(|state| state.initial_partitions);
-        let known = known.or_else(|| self.initial_partitions(shared, partition.topic));
+        let known = known.or_else(|| self.initial_partitions(partition.topic));
         // Count at least up to this partition, because its leader may have newer metadata, with more partitions than
         // this node knows of.
         let current =
             || partition_count(shared, partition.topic).max(partition.index.saturating_add(1));
-        let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
         let value = Stored {
             snapshot,
             written_at: now.wall,
-            initial_partitions: known.or_else(|| has_level.then(current)),
+            initial_partitions: Some(known.unwrap_or_else(current)),
             next_slot: 0,
         };
         shared.record(record::write(&self.id, partition, Some(&value)));
@@ -371,16 +370,14 @@ impl ShareGroup {
 
     /// Returns the number of partitions that a topic had when the group began to read it, or `None` if the group has
     /// not read it yet.
-    fn initial_partitions(&self, shared: &Shared, topic: TopicId) -> Option<i32> {
+    fn initial_partitions(&self, topic: TopicId) -> Option<i32> {
         let at = |index| Partition { topic, index };
         let mut states = self.states.range(at(0)..=at(i32::MAX));
         let (last, _) = states.clone().next_back()?;
         let stored = states.find_map(|(_, state)| state.initial_partitions);
-        // If no state has a partition count, derive it from the highest stored partition. Such states were written
-        // before the feature level that stores the count was enabled, so the group has had time to fetch from every
-        // partition.
-        let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
-        stored.or_else(|| has_level.then(|| last.index.saturating_add(1)))
+        // If no state has a partition count, derive it from the highest stored partition. An older release
+        // wrote such states, so the group has had time to fetch from every partition.
+        Some(stored.unwrap_or_else(|| last.index.saturating_add(1)))
     }
 
     /// Returns the stored start offsets, plus offset 0 for each added partition that no member has fetched from yet.
@@ -389,7 +386,7 @@ impl ShareGroup {
         let mut topics: Vec<_> = offsets.iter().map(|offset| offset.topic).collect();
         topics.dedup();
         for topic in topics {
-            let initial = self.initial_partitions(shared, topic).unwrap_or(i32::MAX);
+            let initial = self.initial_partitions(topic).unwrap_or(i32::MAX);
             let added = initial..partition_count(shared, topic);
             let unread =
                 added.filter(|&index| !self.states.contains_key(&Partition { topic, index }));

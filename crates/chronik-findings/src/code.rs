@@ -204,7 +204,7 @@ codes! {
             "A listener cannot fetch its signing keys.",
             "see jwks_failed in the log";
         OIDC_UNAVAILABLE = "oidc_unavailable", Warning, Some(30),
-            "The provider of single sign-on does not respond, or the feature level is below 19. Nodes check that \
+            "The provider of single sign-on does not respond. Nodes check that \
              every 10 minutes; `chronik security check` also tries the client secret.",
             "check the provider and the chronik.oidc settings";
         OIDC_INCOMPLETE = "oidc_incomplete", Note, None,

@@ -16,8 +16,8 @@ mod noise;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
 use chronik_types::words::matches_pattern;
+use serde::{Deserialize, Serialize};
 
 use self::noise::History;
 use crate::finding::PER_CODE_MAX;

@@ -203,7 +203,6 @@ impl Planner {
             brokers: i16::MAX,
             configs: BTreeMap::new(),
             can_tier: false,
-            keeps_state: false,
         };
         if let Some((target, name)) = self.target.as_ref().zip(survey.absent.first())
             // An error is ignored here, because the validation below reports it for each topic.

@@ -274,7 +274,6 @@ impl<'a> Restore<'a> {
             return Ok(());
         };
         let defaults = self.target.defaults(&first.name).await?;
-        defaults.warn_of_level(self.observer);
         let mut copies = Vec::new();
         let has_schemas = plan.iter().any(|topic| topic.is_registry_topic())
             || !self.has_other_schemas()
@@ -307,7 +306,7 @@ impl<'a> Restore<'a> {
             settings.configs.extend(options.configs.clone());
             settings
                 .configs
-                .extend(defaults.first_epoch(planned.last_epoch()));
+                .extend([crate::topics::first_epoch(planned.last_epoch())]);
             copies.push(NewCopy {
                 name: planned.name.clone(),
                 identity: planned.identity.clone(),

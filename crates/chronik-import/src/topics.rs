@@ -9,13 +9,12 @@ use std::sync::Arc;
 use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
 use chronik_controller::{registry_topic, tiering, topic_import};
 use chronik_protocol::ApiKey;
+use chronik_types::LeaderEpoch;
 use chronik_types::words::some_of;
-use chronik_types::{ChronikVersion, LeaderEpoch};
 
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::migration::Migration;
-use crate::observer::Observer;
 use crate::selection::Selection;
 use crate::settings;
 use crate::settings::Overrides;
@@ -56,8 +55,6 @@ pub(crate) struct Defaults {
     pub(crate) configs: BTreeMap<String, String>,
     /// Whether a topic may have `remote.storage.enable=true`.
     pub(crate) can_tier: bool,
-    /// Whether the feature level allows importing leader epochs and transactional ids. See [`Endpoint::keeps_state`].
-    pub(crate) keeps_state: bool,
 }
 
 impl Endpoint {
@@ -91,13 +88,6 @@ impl Endpoint {
             ))),
             Err(error) => Err(Error::Target(error)),
         }
-    }
-
-    /// Whether this target's feature level allows importing leader epochs and transactional ids, and recording the
-    /// source's settings.
-    pub(crate) async fn keeps_state(&self) -> Result<bool, Error> {
-        let level = self.client.feature_level(ChronikVersion::NAME).await;
-        Ok(level.map_err(Error::Target)? >= ChronikVersion::CutOver as i16)
     }
 
     /// Like `Client::configs_of_topics`, but returns empty settings if the cluster does not support the request.
@@ -183,7 +173,6 @@ impl Endpoint {
         ];
         Ok(Defaults {
             can_tier: self.accepts(name, &configs_of_tiering).await?,
-            keeps_state: self.keeps_state().await?,
             replicas,
             brokers: i16::try_from(self.client.cluster().brokers.len()).unwrap_or(i16::MAX),
             configs,
@@ -212,13 +201,12 @@ impl Endpoint {
                     .values()
                     .filter_map(|partition| partition.leader_epoch)
                     .max();
-                settings.configs.extend(defaults.first_epoch(epoch));
-                if defaults.keeps_state {
-                    settings.configs.insert(
-                        topic_import::SETTINGS.to_owned(),
-                        Overrides::of(&configs).encode(),
-                    );
-                }
+                settings.configs.extend([first_epoch(epoch)]);
+
+                settings.configs.insert(
+                    topic_import::SETTINGS.to_owned(),
+                    Overrides::of(&configs).encode(),
+                );
                 copies.push(NewCopy {
                     name: name.clone(),
                     identity: identity(cluster, original),
@@ -233,29 +221,18 @@ impl Endpoint {
     }
 }
 
+/// Returns the setting for a copy's first leader epoch, given the topic's greatest leader epoch at the source.
+pub(crate) fn first_epoch(source: Option<LeaderEpoch>) -> (String, String) {
+    let epoch = source
+        .map_or(0, LeaderEpoch::get)
+        .saturating_add(EPOCH_MARGIN);
+    (
+        topic_import::LEADER_EPOCH.to_owned(),
+        epoch.min(EPOCH_MAX).to_string(),
+    )
+}
+
 impl Defaults {
-    /// Returns the setting for a copy's first leader epoch, given the topic's greatest leader epoch at the source.
-    pub(crate) fn first_epoch(&self, source: Option<LeaderEpoch>) -> Option<(String, String)> {
-        let epoch = source
-            .map_or(0, LeaderEpoch::get)
-            .saturating_add(EPOCH_MARGIN);
-        self.keeps_state.then(|| {
-            (
-                topic_import::LEADER_EPOCH.to_owned(),
-                epoch.min(EPOCH_MAX).to_string(),
-            )
-        })
-    }
-
-    pub(crate) fn warn_of_level(&self, observer: &dyn Observer) {
-        if !self.keeps_state {
-            observer.warning(
-                "until `chronik cluster upgrade` has run at the target, new topics do not continue \
-                              their leader epochs, and a consumer that stores one may stall",
-            );
-        }
-    }
-
     /// The replication factor for the copy of a topic that has `had` replicas at the source.
     pub(crate) fn replicas_for(&self, had: i16) -> i16 {
         self.replicas.max(had.min(self.brokers))
@@ -358,7 +335,6 @@ impl Migration<'_> {
         replicas: Option<i16>,
     ) -> Result<(), Error> {
         let defaults = self.target.defaults(&names[0]).await?;
-        defaults.warn_of_level(self.observer);
         let copies = self
             .source
             .new_copies(cluster, originals, names, &defaults, replicas);

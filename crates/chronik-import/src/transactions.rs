@@ -46,7 +46,7 @@ impl Endpoint {
     /// An earlier promotion may have imported their transactional ids with the outcome of a previous transaction, which
     /// would then be wrong.
     pub(crate) async fn forget_outcomes(&self, producer_ids: Vec<ProducerId>) -> Result<(), Error> {
-        if producer_ids.is_empty() || !self.keeps_state().await? {
+        if producer_ids.is_empty() {
             return Ok(());
         }
         let filter = TransactionFilter {
@@ -96,13 +96,6 @@ impl Migration<'_> {
             ));
         }
         if ended.is_empty() {
-            return Ok(0);
-        }
-        if !self.target.keeps_state().await? {
-            self.warn_once(format!(
-                "the target takes no transactional ids before `chronik cluster upgrade`, \
-                                    {CONSEQUENCE}; run that, and then this command again"
-            ));
             return Ok(0);
         }
         let kept = self.target.client.import_transactions(&ended).await;

@@ -97,7 +97,11 @@ pub fn system_open_files_max() -> Option<u64> {
 /// The size of a memory page. In a simulation it is 4 KiB on every machine.
 #[must_use]
 pub fn page_bytes() -> u64 {
-    if cfg!(feature = "sim") { 4096 } else { rustix::param::page_size() as u64 }
+    if cfg!(feature = "sim") {
+        4096
+    } else {
+        rustix::param::page_size() as u64
+    }
 }
 
 /// The number of processors that this process may use, or 1 if the system does not report it.

@@ -11,8 +11,8 @@
 
 mod index;
 
-use chronik_types::TransactionResult;
 use chronik_protocol::take_varint;
+use chronik_types::TransactionResult;
 
 pub use index::AbortedTransaction;
 pub(crate) use index::{AbortedSearch, ENTRY_BYTES, IndexDigest, TransactionIndex};

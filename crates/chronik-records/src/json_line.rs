@@ -10,10 +10,7 @@
 //! - `topic`, `offset` and `transaction` are printed, but are not part of the record that is produced.
 //! - A value with a schema also has `value_schema_id`, and either `value_decoded` or `value_error`. The original bytes
 //!   are still printed, and the reader uses those bytes unless it re-encodes the value. The same applies to a key.
-//!
-//! The reader also accepts the record format of the console's API, which release 0.1.0 exported.
 
-mod listed;
 mod with_schema;
 
 use std::collections::BTreeSet;
@@ -143,11 +140,7 @@ pub fn read(line: &[u8], now: i64) -> Result<InputRecord, String> {
 /// Like [`read`], but if `encoders` has a schema encoder for the key or the value, that part's JSON is encoded with the
 /// schema.
 pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<InputRecord, String> {
-    let line: Line<'_> = match serde_json::from_slice(line) {
-        Ok(line) => line,
-        Err(error) if encoders.key.or(encoders.value).is_some() => return Err(error.to_string()),
-        Err(error) => return listed::read(line).unwrap_or_else(|| Err(error.to_string())),
-    };
+    let line: Line<'_> = serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let timestamp = match line.timestamp {
         None => None,
         Some(Time::Millis(millis)) => Some(millis),

@@ -3,8 +3,6 @@
 //! A time is RFC 3339 (`2026-11-21T16:00:00Z`, `2026-11-21 17:00:00.5+01:00`), a date, `now`, or a
 //! duration before now (`-15m`). Without a zone it is UTC, as in Kafka's tools and in all output.
 
-use std::time::Duration;
-
 pub use chronik_types::units::parse_duration;
 use chrono::{DateTime, Datelike, TimeDelta};
 
@@ -70,6 +68,8 @@ pub fn rfc3339(millis: i64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const DAY: i64 = 86_400_000;
@@ -165,15 +165,7 @@ mod tests {
         assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(parse_duration("1.5 Min"), Ok(Duration::from_secs(90)));
         assert_eq!(parse_duration("1d"), Ok(Duration::from_secs(86_400)));
-        for text in [
-            "",
-            "5",
-            "s",
-            "-5s",
-            "1M",
-            "0.5ms",
-            "99999999999999999999d",
-        ] {
+        for text in ["", "5", "s", "-5s", "1M", "0.5ms", "99999999999999999999d"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
     }

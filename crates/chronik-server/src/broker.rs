@@ -26,8 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{
-    ApiError, Capability, CreateTopics, ItemResult, MetadataImage, Requester, TopicImage,
-    TypedRequest,
+    ApiError, CreateTopics, MetadataImage, Requester, TopicImage, TypedRequest,
 };
 use chronik_io::Env;
 use chronik_replication::health::Assessment;
@@ -38,8 +37,7 @@ use chronik_settings::in_force::{Adjustments, InForce};
 use chronik_settings::internal_topics::creatable;
 use chronik_settings::{Endpoint, NodeConfig};
 use chronik_types::{
-    BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, Timestamp,
-    TopicId,
+    BrokerEpoch, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, Timestamp, TopicId,
 };
 use tokio::sync::watch;
 
@@ -328,19 +326,6 @@ impl Broker {
         }
     }
 
-    /// Checks that the cluster's feature level supports `capability`. If the level seems too low, catches up with the
-    /// metadata and checks again. Handlers call this before they create records or messages that older nodes cannot
-    /// read.
-    pub(crate) async fn wait_for_level(self: &Arc<Self>, capability: Capability) -> ItemResult<()> {
-        if self.image().check_level(capability).is_err() {
-            // Catch up with the metadata before refusing. This node may still be starting, or the feature level may
-            // have just been finalised through another node.
-            self.knows_its_cluster().await;
-            self.wait_for_read_barrier().await;
-        }
-        self.image().check_level(capability)
-    }
-
     /// Submits a metadata change and waits until this node has applied it, so that the client reads its own write.
     pub(crate) async fn submit<R: TypedRequest>(
         &self,
@@ -362,9 +347,6 @@ impl Broker {
             // If the node is still starting, wait until it is ready. That is faster than failing the request and
             // letting the client retry.
             self.health.reached(Stage::Ready).await;
-            // Omit the requester below the feature level `Security`, because an older controller could not decode the
-            // envelope that carries the requester.
-            let requester = requester.filter(|_| self.image().has_level(ChronikVersion::Security));
             let (index, response) = self
                 .controller
                 .submit_for(requester, request.into_request())

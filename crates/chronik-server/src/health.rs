@@ -121,12 +121,12 @@ impl ClusterHealth {
         })
     }
 
-    /// Responds to a peer's probe. The response has the same format version as the probe.
+    /// Responds to a peer's probe.
     pub(crate) fn respond(&self, peer: NodeId, body: &[u8]) -> Result<Bytes, DecodeError> {
-        let (report, version) = Report::decode(body)?;
+        let report = Report::decode(body)?;
         let mut monitor = self.monitor.lock();
         monitor.receive(self.node.env.clock.now(), peer, report);
-        Ok(monitor.report.encode(version, 0))
+        Ok(monitor.report.encode(0))
     }
 
     /// Runs the health checks. Never returns.

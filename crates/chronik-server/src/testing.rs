@@ -141,7 +141,7 @@ pub(crate) async fn replica_manager_with(
         logs,
         Arc::new(NodeConfig::resolve([]).unwrap()),
         replication_with(node, env, dir, reserve),
-        Fetchers::new(env.clone(), Arc::new(peers)),
+        Fetchers::new(env.clone(), Arc::new(peers), 0),
         Uuid::ZERO,
     )
 }

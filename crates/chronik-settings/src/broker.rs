@@ -9,7 +9,7 @@ use chronik_controller::broker_config::broker_config;
 use chronik_controller::topic_config::Effect;
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
-use chronik_types::{ChronikVersion, NodeId};
+use chronik_types::NodeId;
 
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::ADMIN_USER;
@@ -201,14 +201,11 @@ impl<'a> BrokerSettings<'a> {
         }
     }
 
-    /// Returns `chronik.remote.restore.window.ms`, or `None` if nothing may be deleted from the backup. It is always
-    /// `None` until the cluster's feature level supports the setting.
+    /// Returns `chronik.remote.restore.window.ms`, or `None` if nothing may be deleted from the backup.
     pub fn restore_window(self) -> Option<Duration> {
         let found = self.value("chronik.remote.restore.window.ms")?;
         let window = Duration::from_millis(found.value.trim().parse().ok()?);
-        self.image
-            .has_level(ChronikVersion::BackupSweep)
-            .then(|| window.max(2 * self.config.upload_interval))
+        Some(window.max(2 * self.config.upload_interval))
     }
 
     /// Returns `chronik.replica.absence.max.ms`. Invalid values are skipped, because older releases stored them without

@@ -20,20 +20,16 @@ const fn of_groups(protocol: GroupProtocol) -> Feature {
     }
 }
 
-const METADATA_VERSION: &str = "metadata.version";
-/// The highest `metadata.version` (4.3-IV0) that is allowed while `chronik.version` is below level 7.
-const METADATA_BEFORE_GROUPS: i16 = 30;
-
 /// The supported features. `metadata.version` ranges from Kafka's 3.3-IV3 to 4.4-IV2, and has no effect in Chronik.
 pub const SUPPORTED: &[Feature] = &[
     Feature {
         name: ChronikVersion::NAME,
-        min: ChronikVersion::Initial as i16,
+        min: ChronikVersion::Baseline as i16,
         max: ChronikVersion::NEWEST as i16,
     },
     of_groups(GroupProtocol::Consumer),
     Feature {
-        name: METADATA_VERSION,
+        name: "metadata.version",
         min: 7,
         max: 33,
     },
@@ -57,27 +53,13 @@ pub fn supported() -> Vec<SupportedFeature> {
 }
 
 /// Returns the feature levels of a new cluster. `chronik.version` is set to `chronik`, and every other feature to its
-/// newest level that is compatible with it.
+/// newest level.
 pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
-    let level =
-        |feature: &Feature| Some((feature.name.to_owned(), feature.newest_at(chronik as i16)?));
-    SUPPORTED.iter().filter_map(level).collect()
-}
-
-impl Feature {
-    /// Returns this feature's highest level that is compatible with a level of `chronik.version`, or `None` if the
-    /// feature must stay off.
-    pub fn newest_at(&self, chronik: i16) -> Option<i16> {
-        match self.name {
-            ChronikVersion::NAME => Some(chronik),
-            _ if chronik >= GroupProtocol::NEEDS as i16 => Some(self.max),
-            METADATA_VERSION => Some(METADATA_BEFORE_GROUPS),
-            TransactionVersion::NAME if chronik >= ChronikVersion::Transactions as i16 => {
-                Some(self.max)
-            }
-            _ => None,
-        }
-    }
+    let level = |feature: &Feature| match feature.name {
+        ChronikVersion::NAME => (feature.name.to_owned(), chronik as i16),
+        name => (name.to_owned(), feature.max),
+    };
+    SUPPORTED.iter().map(level).collect()
 }
 
 /// Whether this node supports all finalised feature levels of a cluster. The cluster registers only nodes that do.
@@ -86,19 +68,4 @@ pub fn supports_cluster_levels(image: &MetadataImage) -> bool {
         let feature = SUPPORTED.iter().find(|feature| feature.name == name);
         feature.is_some_and(|feature| (feature.min..=feature.max).contains(level))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_cluster_formed_at_level_4_starts_with_a_transaction_version() {
-        let level = |chronik| {
-            let mut levels = initial_levels(chronik).into_iter();
-            levels.find_map(|(name, level)| (name == TransactionVersion::NAME).then_some(level))
-        };
-        assert_eq!(level(ChronikVersion::Security), None);
-        assert_eq!(level(ChronikVersion::NEWEST), Some(2));
-    }
 }

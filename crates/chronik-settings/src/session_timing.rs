@@ -10,10 +10,10 @@ use crate::reader::Reader;
 use crate::setting::InvalidSetting;
 
 const TIMEOUT: &str = "broker.session.timeout.ms";
-/// Kafka's default session timeout, which was also the default at `chronik.version` 1.
-const LEGACY_TIMEOUT: Duration = Duration::from_secs(9);
+/// Kafka's default session timeout.
+const KAFKA_TIMEOUT: Duration = Duration::from_secs(9);
 /// The default of [`SessionTiming::stall_max`]. With the default session timeout added, a stalled broker is fenced
-/// after about [`LEGACY_TIMEOUT`].
+/// after about [`KAFKA_TIMEOUT`].
 const STALL_MAX: Duration = Duration::from_secs(7);
 /// The longest heartbeat interval if this node sets no session timeout. The cap is needed because the controller may
 /// apply the short default session timeout, regardless of this node's settings.
@@ -29,8 +29,8 @@ pub struct SessionTiming {
     pub heartbeat_interval: Duration,
     /// The time without a heartbeat after which a broker is fenced.
     pub timeout: Duration,
-    /// The session timeout for a broker of `chronik.version` 1, whose default heartbeat interval is 2 s.
-    pub legacy_timeout: Duration,
+    /// The session timeout of a node without peers.
+    pub lone_timeout: Duration,
     /// How long a broker keeps sending heartbeats while its journal or its worker threads are stalled.
     pub stall_max: Duration,
 }
@@ -50,7 +50,7 @@ impl SessionTiming {
         Ok(Self {
             heartbeat_interval: interval.min(INTERVAL_MAX),
             timeout,
-            legacy_timeout: timeout.max(LEGACY_TIMEOUT),
+            lone_timeout: timeout.max(KAFKA_TIMEOUT),
             stall_max: (timeout / 2).max(STALL_MAX),
         })
     }
@@ -60,7 +60,7 @@ impl SessionTiming {
         Self {
             heartbeat_interval: heartbeat_interval.min(timeout / 3),
             timeout,
-            legacy_timeout: timeout,
+            lone_timeout: timeout,
             stall_max: timeout / 2,
         }
     }
@@ -69,8 +69,8 @@ impl SessionTiming {
     /// heartbeats less often.
     pub fn without_peers(self) -> Self {
         Self {
-            heartbeat_interval: self.legacy_timeout / 4,
-            timeout: self.legacy_timeout,
+            heartbeat_interval: self.lone_timeout / 4,
+            timeout: self.lone_timeout,
             ..self
         }
     }
@@ -80,18 +80,12 @@ impl SessionTiming {
 mod tests {
     use crate::{NodeConfig, Source};
 
-    /// Returns the heartbeat interval, the timeout, the legacy timeout and the longest stall, in milliseconds.
+    /// Returns the heartbeat interval, the timeout, that of a lone node and the longest stall, in milliseconds.
     fn timing(given: &[(&str, &str)]) -> [u128; 4] {
         let given = given.iter();
         let given = given.map(|(n, v)| ((*n).to_owned(), (*v).to_owned(), Source::Flag));
         let t = NodeConfig::resolve(given).unwrap().broker_sessions;
-        [
-            t.heartbeat_interval,
-            t.timeout,
-            t.legacy_timeout,
-            t.stall_max,
-        ]
-        .map(|d| d.as_millis())
+        [t.heartbeat_interval, t.timeout, t.lone_timeout, t.stall_max].map(|d| d.as_millis())
     }
 
     #[test]

@@ -36,7 +36,8 @@ impl Setting {
 /// trimmed.
 pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
     let text = text.trim();
-    let has_unit = text.starts_with(|c: char| c.is_ascii_digit() || c == '.') && text.parse::<f64>().is_err();
+    let has_unit =
+        text.starts_with(|c: char| c.is_ascii_digit() || c == '.') && text.parse::<f64>().is_err();
     let Some((units, base)) = units_of(name).filter(|_| has_unit) else {
         return Ok(text.to_owned());
     };
@@ -57,7 +58,10 @@ pub fn quota_value(name: &str, text: &str) -> Result<f64, String> {
     let text = text.strip_suffix("/s").unwrap_or(text);
     let number = text.trim_end_matches(char::is_alphabetic);
     let unit = &text[number.len()..];
-    let size = SIZE.size_of(unit).ok().filter(|_| name.ends_with("_byte_rate"));
+    let size = SIZE
+        .size_of(unit)
+        .ok()
+        .filter(|_| name.ends_with("_byte_rate"));
     if size.is_none() && !unit.is_empty() {
         return Err("only a byte rate has a unit: kB, MB, GB, KiB, MiB or GiB".to_owned());
     }

@@ -157,11 +157,6 @@ impl Watch {
                 note_partition_changes(last, image, recorder);
                 note_intents(last, image, recorder);
             }
-            let has_intents = image.node_intents().count() + image.planned_move_count() > 0;
-            if has_intents && !image.has_level(ChronikVersion::Operations) {
-                let text = format!("entry {applied} has records of level 2 before the upgrade");
-                recorder.violation(text);
-            }
             self.images.insert(applied, Arc::clone(image));
         }
         if self.images[&applied] != *image {

@@ -301,7 +301,7 @@ impl Task {
         }
         let mut progress = self.progress_of(&base)?;
         self.origins.add_new(&mut progress, &mut base);
-        if self.settings.allows_format_2 && base.format == Format::V1 {
+        if base.format == Format::V1 {
             base.format = Format::V2;
             Columns::of(&base)?.store(&mut base);
         }

@@ -23,10 +23,12 @@ mod ports;
 #[cfg(feature = "launcher")]
 pub mod process;
 pub mod stats;
+mod status;
 
 pub use docs::repository_file;
 pub use error::Error;
 pub use metrics::{Metrics, Sample};
+pub use status::finding_texts;
 #[cfg(feature = "launcher")]
 pub use {
     cluster::{Addresses, Cluster},

@@ -55,7 +55,11 @@ fn attribute(oid: &str, value: Element<'_>) -> String {
     let keyword = keyword.map(|(_, keyword)| *keyword);
     match keyword.zip(string(value)) {
         Some((keyword, text)) => format!("{keyword}={}", escape(&text)),
-        None => format!("{}=#{}", keyword.unwrap_or(oid), HEXLOWER.encode(value.encoded)),
+        None => format!(
+            "{}=#{}",
+            keyword.unwrap_or(oid),
+            HEXLOWER.encode(value.encoded)
+        ),
     }
 }
 

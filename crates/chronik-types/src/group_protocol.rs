@@ -1,7 +1,5 @@
 //! The group protocols in which the coordinator computes the assignment, and the features that enable them.
 
-use crate::ChronikVersion;
-
 /// A group protocol of Kafka 4. The classic protocol needs no feature.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GroupProtocol {
@@ -16,11 +14,6 @@ pub enum GroupProtocol {
 impl GroupProtocol {
     /// Every group protocol.
     pub const ALL: [Self; 3] = [Self::Consumer, Self::Share, Self::Streams];
-    /// The level of `chronik.version` that is required before any of these protocols can be enabled. That level cannot
-    /// be lowered. So once records of such groups exist, an older node that would ignore them cannot become a
-    /// coordinator.
-    pub const NEEDS: ChronikVersion = ChronikVersion::Groups;
-
     /// The group type in ListGroups, and the prefix of its group configurations.
     pub const fn name(self) -> &'static str {
         match self {

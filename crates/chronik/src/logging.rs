@@ -15,7 +15,7 @@ use chronik_cli::log_filter::{OPENRAFT, directives};
 use chronik_cli::rfc3339;
 use chronik_io::sync::Mutex;
 use chronik_server::{EventLog, LogLevel, LogLevels};
-use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER, with_logger_aliases};
+use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER};
 use tracing_subscriber::filter::FilterExt as _;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -34,7 +34,7 @@ fn without_store_client(filter: EnvFilter) -> EnvFilter {
 /// Starts logging. `level` is a level or a filter; `format` is `text` or `json`.
 pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     let directives = directives(level)?;
-    let filter = EnvFilter::new(with_logger_aliases(&directives));
+    let filter = EnvFilter::new(&directives);
     let lines = tracing_subscriber::fmt::layer()
         .with_timer(UtcMillis)
         // Ignore failed writes to standard error, because reporting such a failure would panic and stop the node.
@@ -89,7 +89,7 @@ impl Levels {
         }
         let text = with_changes(&self.directives, &changed) + &format!(",{OPENRAFT}=off");
         // If the reload fails, the old filter stays, which only causes a few extra log lines.
-        let _ = (self.reload)(EnvFilter::new(with_logger_aliases(&text)));
+        let _ = (self.reload)(EnvFilter::new(&text));
     }
 }
 
@@ -111,7 +111,7 @@ impl LogLevels for Levels {
         }
         let text = with_changes(&self.directives, &changed);
         drop(changed);
-        let done = EnvFilter::try_new(with_logger_aliases(&text))
+        let done = EnvFilter::try_new(&text)
             .map_err(|error| error.to_string())
             .and_then(|filter| (self.reload)(filter));
         match done {

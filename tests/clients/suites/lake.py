@@ -108,7 +108,7 @@ class Lake:
         return report["tables"][0]
 
     def is_in_sync(self) -> bool:
-        problems = self.report("cluster", "status")["problems"]
+        problems = [it["cause"] for it in self.report("cluster", "status")["findings"] if it["severity"] == "problem"]
         return all(problem.startswith("table ") for problem in problems)
 
     def run_engine(self, *command: str, stdin: str = "") -> str:

@@ -100,14 +100,14 @@ def second_day(context: Context) -> None:
         lake.nodes.kill(1)
         lake.nodes.start(1)
         assert [(gap["from"], gap["to"]) for gap in lake.catch_up(topic)["gaps"]] == [(8, 10)]
-        assert "with a gap" in str(lake.report("cluster", "status")["warnings"])
+        assert "with a gap" in str(lake.report("cluster", "status")["findings"])
         assert [offsets(engine) for engine in GATE_ENGINES] == [[2, 4, 5, 6, 7, 10]] * 2
 
         chronik(cluster, "topic", "delete", topic)
         chronik(cluster, "topic", "create", topic, "--partitions", "1", "--config", "chronik.table=append")
         chronik(cluster, "produce", topic, stdin="new\n")
         eventually("the table is stopped", lambda: lake.status(topic)["state"] == "stopped")
-        assert "chronik table resume" in str(lake.report("cluster", "status")["problems"])
+        assert "chronik table resume" in str(lake.report("cluster", "status")["findings"])
         chronik(cluster, "table", "resume", topic)
         lake.catch_up(topic)
         assert offsets("duckdb") == [0, 2, 4, 5, 6, 7, 10]

@@ -269,7 +269,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "upgrade",
-        about: "rolling upgrades of three nodes from the preview and from each release, under load",
+        about: "a rolling upgrade of three nodes from the last release, under load",
         after: &[
             "setup",
             "build",

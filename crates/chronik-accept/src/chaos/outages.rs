@@ -13,6 +13,7 @@ mod traffic;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use chronik_testkit::finding_texts;
 use chronik_testkit::process::supervised;
 use chronik_testkit::{Addresses, Cluster, Launcher, Network};
 use clap::ValueEnum;
@@ -317,7 +318,11 @@ impl<'a> Testbed<'a> {
         }
         self.run_under_outage(outage, faulty, &mut traffic)?;
         let status = self.status(faulty)?;
-        let findings = format!("{} {}", status["problems"], status["warnings"]);
+        let findings = format!(
+            "{} {}",
+            finding_texts(&status, "problem"),
+            finding_texts(&status, "warning")
+        );
         std::fs::write(self.options.work.join("status.json"), status.to_string())
             .map_err(Failure::io("status.json"))?;
         traffic.drain(OBSERVATION)?;
@@ -478,7 +483,7 @@ impl<'a> Testbed<'a> {
                 ),
             )?;
         }
-        let problems = self.status(node)?["problems"].to_string();
+        let problems = finding_texts(&self.status(node)?, "problem").to_string();
         require(
             problems.contains(Outage::LastSurvivor.expected_finding()),
             format!("the status is wrong: {problems}"),

@@ -220,8 +220,8 @@ impl BackgroundWork {
             .await?;
         let metrics = node.metrics()?;
         Ok(Self {
-            checkpoints: metrics.sum("chronik_checkpoints")?,
-            compactions: metrics.sum("chronik_cleaner_runs")?,
+            checkpoints: metrics.sum("chronik_checkpoints_completed_total")?,
+            compactions: metrics.sum("chronik_cleaner_compactions_total")?,
             deleted: starts
                 .values()
                 .flatten()

@@ -3,13 +3,9 @@
 //! Each node is stopped with SIGTERM and started again with the new binary on the same directory. After every step the
 //! cluster must acknowledge writes to all partitions, accept commits and create a topic. The preferred leaders are
 //! elected before these checks, so that old nodes replicate from new nodes and new nodes from old nodes. In each step
-//! that mixes the two versions, the controller is also killed. After the last step the feature level is finalised: see
-//! [`finalise`]. At the end all records are read back and the history is checked.
-//!
-//! The part `preview` starts from a binary with feature level 1. The part `secured` starts from a release, with
-//! security and transactions in use: see [`secured`].
+//! that mixes the two versions, the controller is also killed. After the last step the feature level is finalised. At
+//! the end all records are read back and the history is checked. [`secured`] has the features that are in use.
 
-mod finalise;
 mod secured;
 
 use std::collections::BTreeMap;
@@ -25,24 +21,17 @@ use chronik_verify::Workload;
 use chronik_verify::group::{Consumer, Group, Member};
 
 use super::Part;
-use crate::cluster::{Cluster, NODES, System, View, index};
+use crate::cluster::{Cluster, NODES, View, index};
 use crate::final_check::check_history;
 use crate::load::{Load, connect, in_time};
 use crate::setup::{NODE_TIMEOUT, block_on, progress};
 use crate::{Failure, Outcome, Setup};
 
-pub(super) const PARTS: &[Part] = &[
-    Part {
-        name: "preview",
-        about: "a rolling upgrade from the preview, under load",
-        run: |setup, _| block_on(from_preview(setup, old_binary(setup)?)),
-    },
-    Part {
-        name: "secured",
-        about: "a rolling upgrade from a release, with TLS, users, ACLs, quotas and open transactions",
-        run: |setup, _| block_on(secured::upgrade(setup, old_binary(setup)?)),
-    },
-];
+pub(super) const PARTS: &[Part] = &[Part {
+    name: "secured",
+    about: "a rolling upgrade from a release, with TLS, users, ACLs, quotas and open transactions",
+    run: |setup, _| block_on(secured::upgrade(setup, old_binary(setup)?)),
+}];
 
 const TOPIC: &str = "upgrade";
 const PARTITIONS: u8 = 6;
@@ -62,29 +51,6 @@ const IDLE_GROUP: &str = "idle";
 fn old_binary(setup: &Setup) -> Result<&Path, Failure> {
     let old = setup.old_chronik.as_deref();
     old.ok_or_else(|| Failure::new("the upgrade needs --old-binary"))
-}
-
-async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
-    let mut cluster = Cluster::of(setup, System::Chronik, "upgrade")?;
-    let (clients, mut topics) = start_old(&mut cluster, old).await?;
-    let mut outcome = Outcome::default();
-    let rolled = async {
-        for n in 0..=NODES.len() {
-            roll(setup, &mut cluster, &clients, n, &mut topics, &mut outcome).await?;
-        }
-        finalise::roll_back_one_node(setup, old, &mut cluster, &clients, &mut outcome).await?;
-        finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome).await?;
-        finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
-        // The topics are checked before a node is drained, because draining changes their replica assignments.
-        check_all_topics(&cluster, &topics, &mut outcome).await?;
-        let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;
-        finalise::refuse_old(setup, old, &mut cluster, &clients, &mut outcome).await?;
-        Ok::<_, Failure>(spare)
-    };
-    let rolled = rolled.await;
-    let _spare = rolled.map_err(|failure| explain(&failure, &cluster, &clients))?;
-    read_back(setup, &cluster, clients, &mut outcome).await?;
-    Ok(outcome)
 }
 
 /// Starts all nodes with the old binary, and then starts the load.

@@ -99,7 +99,7 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     let load = connect(&node.kafka, partitions, requests).await?;
     let trace = folder.path().join("trace");
     let strace = Strace::attach(node.pid(), &trace)?;
-    let windows = || node.metrics()?.sum("chronik_journal_windows");
+    let windows = || node.metrics()?.sum("chronik_journal_commits_total");
     let before = windows()?;
     bench::run(load).await?;
     let after = windows()?;

@@ -3,7 +3,7 @@
 use chronik_client::{Client, ClientError, ConfigTarget};
 use chronik_settings::oidc::ISSUER;
 use chronik_settings::sasl::{GROUPS_CLAIM, groups_requirement};
-use chronik_types::{ChronikVersion, NodeId};
+use chronik_types::NodeId;
 
 use crate::cluster;
 use crate::output::node_ids;
@@ -11,17 +11,11 @@ use crate::output::node_ids;
 /// Returns the running nodes on which ACLs of `Group:` principals do not take effect. On such a node, either no client
 /// has groups, or a listener ignores the groups in its clients' tokens.
 pub(crate) async fn nodes_without_groups(client: &Client) -> Result<Vec<NodeId>, ClientError> {
-    let level = client.finalised_level(ChronikVersion::NAME).await?;
-    let has_level = level >= ChronikVersion::GroupAcls as i16;
     let mut nodes = Vec::new();
     for node in client.cluster().brokers.keys() {
-        let entries = if has_level {
-            client
-                .describe_configs(&ConfigTarget::Broker(*node))
-                .await?
-        } else {
-            Vec::new()
-        };
+        let entries = client
+            .describe_configs(&ConfigTarget::Broker(*node))
+            .await?;
         // Match by suffix, because the setting's name may have a listener prefix.
         let is_set = |name: &str| {
             entries.iter().any(|entry| {
@@ -32,9 +26,7 @@ pub(crate) async fn nodes_without_groups(client: &Client) -> Result<Vec<NodeId>,
                         .is_some_and(|value| !value.trim().is_empty())
             })
         };
-        let has_only_sign_ons = level >= ChronikVersion::SingleSignOn as i16
-            && is_set(ISSUER)
-            && !is_set("sasl.oauthbearer.jwks.endpoint.url");
+        let has_only_sign_ons = is_set(ISSUER) && !is_set("sasl.oauthbearer.jwks.endpoint.url");
         if !is_set(GROUPS_CLAIM) && !has_only_sign_ons {
             nodes.push(*node);
         }

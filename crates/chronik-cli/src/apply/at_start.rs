@@ -228,13 +228,10 @@ impl StartupFiles {
         loop {
             if let Some(image) = node.current_image().await {
                 let recorded = AppliedFiles(&image);
-                is_unrecorded |= recorded.are_unrecorded(self.node_id)
+                is_unrecorded |= recorded.are_unrecorded()
                     || (self.has_data && !recorded.exist() && spec.overlaps(&image));
-                let mut obstacle = recorded
-                    .check_support()
-                    .err()
-                    .and_then(|error| error.message);
-                if obstacle.is_none() && !recorded.exist() && !is_unrecorded && !self.are_required {
+                let mut obstacle = None;
+                if !recorded.exist() && !is_unrecorded && !self.are_required {
                     if awaited.is_none() {
                         match backup_to_restore(node, spec).await {
                             Ok(found) => awaited = found,

@@ -6,8 +6,8 @@ use chronik_bench::{Limit, Options, TransactionLoad, Workload};
 use chronik_client::Acks;
 use chronik_protocol::Codec;
 use chronik_types::TransactionVersion;
-use clap::{Arg, ArgMatches, value_parser};
 use chronik_types::units::SIZE;
+use clap::{Arg, ArgMatches, value_parser};
 
 use super::super::{Failure, cluster, load_test};
 use crate::args::{duration, flag, option, positive_duration, value};

@@ -2,8 +2,8 @@
 //!
 //! Out of scope: checks in the command itself; the controller refuses the operation if a named node is running.
 
-use chronik_client::{Client, ClientOptions, Operation};
-use chronik_types::{ChronikVersion, NodeId};
+use chronik_client::{ClientOptions, Operation};
+use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::super::connection::Target;
@@ -18,8 +18,7 @@ use crate::args::flag;
 const HELP: &str = "\
 Only offline partitions whose replicas are all on the named nodes are recreated.
 They get new replicas on running nodes, and start again at offset 0. A named node
-that returns keeps its old logs as stray directories; one of release 0.1.0 does
-so only if its process was stopped before it reconnects.
+that returns keeps its old logs as stray directories.
 Example: chronik cluster recreate-partitions --lost-nodes 2,3 --dry-run";
 
 pub(super) fn command() -> Command {
@@ -51,7 +50,6 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let client = connect_to(target, ClientOptions::default()).await?;
     let topics = args.get_many::<String>("topic").into_iter().flatten();
     let lost = ids(args, "lost-nodes", NodeId::new);
-    warn_of_old_nodes(&client, &lost).await;
     let operation = Operation::RecreatePartitions {
         lost,
         topics: topics.cloned().collect(),
@@ -82,22 +80,4 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         }
     }
     operate::run(&client, &operation, mode, args.get_flag("json")).await
-}
-
-/// Prints a warning for each lost node that runs release 0.1.0 or older. If such a node was only disconnected and then
-/// reconnects, it assumes that its replicas were moved away and deletes their logs.
-async fn warn_of_old_nodes(client: &Client, lost: &[NodeId]) {
-    // If the cluster does not respond, the operation itself reports the error.
-    let Ok(state) = client.poll_operations(false).await else {
-        return;
-    };
-    for id in lost {
-        let level = state.nodes.get(id).and_then(|node| node.feature_level_max);
-        if level.is_some_and(|level| level < ChronikVersion::Maintenance as i16) {
-            note(&format!(
-                "chronik: warning: node {id} has release 0.1.0 or older; if its process is only cut off, stop it \
-                 before it reconnects, or it deletes its logs of these partitions"
-            ));
-        }
-    }
 }

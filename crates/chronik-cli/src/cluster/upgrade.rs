@@ -100,8 +100,7 @@ pub(super) async fn finalise(
     let mut changes = vec![(FEATURE, before, after)];
     for feature in SUPPORTED.iter().filter(|feature| feature.name != FEATURE) {
         let from = client.finalised_level(feature.name).await;
-        let to = feature.newest_at(after).unwrap_or(0);
-        changes.push((feature.name, from.map_err(operate::explain)?, to));
+        changes.push((feature.name, from.map_err(operate::explain)?, feature.max));
     }
     let raised: Vec<_> = changes
         .iter()

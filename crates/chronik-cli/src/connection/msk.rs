@@ -2,7 +2,7 @@
 //! through the SASL mechanism `AWS_MSK_IAM` or as an OAuth token.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt::{self};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -12,10 +12,10 @@ use chronik_client::{HostSigner, Secret, TokenError, TokenSource};
 use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
 use chronik_records::time::rfc3339;
+use data_encoding::HEXLOWER;
 use hmac::{Hmac, Mac};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
-use data_encoding::HEXLOWER;
 
 use super::secret::cloud_access;
 use super::settings::{AWS_INSTANCE, AWS_PROFILE, Settings};

@@ -169,7 +169,6 @@ fn as_json<'a>(described: &'a DescribedGroup, shown: &'a Shown<'_>) -> json::Gro
         lag_ms: shown.insight.lag_ms(row),
         lost: shown.insight.lost(row),
         failed_jobs: row.is_shared.then_some(row.jobs.failed),
-        member: row.members.first().map(|member| &member.id),
         members: member_ids(row),
     };
     let event = |event: &'a GroupEvent| json::GroupEvent {

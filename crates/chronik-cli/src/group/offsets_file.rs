@@ -30,7 +30,11 @@ fn parse(text: &str, group: &str) -> Result<Offsets, String> {
     for record in reader.records() {
         let record = record.map_err(|error| error.to_string())?;
         let number = record.position().map_or(0, csv::Position::line);
-        let fields: Vec<_> = record.iter().rev().skip_while(|field| field.is_empty()).collect();
+        let fields: Vec<_> = record
+            .iter()
+            .rev()
+            .skip_while(|field| field.is_empty())
+            .collect();
         let invalid = || format!("line {number} is not TOPIC,PARTITION,OFFSET");
         let (offset, partition, topic, of_group) = match fields[..] {
             [] => continue,

@@ -17,9 +17,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use chronik_io::text::decode_config;
+use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
-use data_encoding::HEXLOWER;
 
 use crate::cluster_folder::node_file::NodeFile;
 use crate::cluster_folder::{self, CONFIG, ENVIRONMENT, SECRET};

@@ -29,7 +29,6 @@ pub(super) fn command() -> Command {
         )
         .args([
             Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids [default: all]"),
-            flag("all", "All topics").conflicts_with("TOPIC").hide(true),
             url_option("from").alias("url"),
             instance_flag(),
             cluster_option("Only the backup of this cluster [default: with --from, all in the store]"),

@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use chronik_tls::rustls::pki_types::PrivateKeyDer;
 use chronik_tls::rustls::pki_types::pem::PemObject as _;
 use chronik_tls::{Certificate, Store, TlsSettings};
+use data_encoding::HEXLOWER;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
-use data_encoding::HEXLOWER;
 
 const NAME_PREFIX: &str = "Chronik CA ";
 const DAY_SECONDS: u64 = 86_400;

@@ -23,9 +23,7 @@ impl Client {
         Box::pin(async move {
             let millis = |warning: Duration| i64::try_from(warning.as_millis()).unwrap_or(i64::MAX);
             let request = DescribeSecurityRequest {
-                // A node up to release 0.6.0 ignores `use_default_warning`, and needs the time.
-                expiry_warning_ms: warning
-                    .map_or(chronik_findings::nodes::EXPIRY_NOTICE_MS_MAX, millis),
+                expiry_warning_ms: warning.map_or(0, millis),
                 use_default_warning: warning.is_none(),
             };
             let response = self.connection(addr).await?.ask(&request).await?;

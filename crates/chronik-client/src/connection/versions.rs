@@ -29,21 +29,13 @@ impl Ranges {
         let feature = features.find(|feature| &*feature.name == ChronikVersion::NAME);
         let is_served = |api: &&ApiKey| {
             let level = match api {
-                ApiKey::DescribeShareDelivery => ChronikVersion::ShareState,
-                ApiKey::ImportBatches => ChronikVersion::Import,
-                ApiKey::FlushBackup | ApiKey::ImportTransactions => ChronikVersion::CutOver,
-                ApiKey::DescribeDiagnostics | ApiKey::AlterAlerts => ChronikVersion::Findings,
                 ApiKey::AlterSecurity
                 | ApiKey::RecordCopiedAcls
                 | ApiKey::DescribeShareJobs
                 | ApiKey::AlterShareJobs
                 | ApiKey::DescribeTrash
                 | ApiKey::AlterTrash => ChronikVersion::SafeDefaults,
-                ApiKey::RecordAppliedFiles => ChronikVersion::AppliedFiles,
-                ApiKey::SalvageLogs => ChronikVersion::Histories,
-                ApiKey::DescribeTables => ChronikVersion::Tables,
-                ApiKey::InspectTable | ApiKey::EraseTableRows => ChronikVersion::Safeguards,
-                _ => ChronikVersion::Operations,
+                _ => ChronikVersion::Baseline,
             };
             api.is_extension() && feature.is_some_and(|feature| feature.max_version >= level as i16)
         };

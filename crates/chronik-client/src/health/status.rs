@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use chronik_findings::Severity;
 use chronik_types::NodeId;
 
 use super::{Health, Levels, Node, Overview, PartitionProblem, Voters};
@@ -86,9 +85,6 @@ impl Status {
         json::Status {
             cluster_id: &self.overview.cluster_id,
             healthy: self.health.is_good(),
-            problems: self.health.lines(Severity::Problem),
-            warnings: self.health.lines(Severity::Warning),
-            notes: self.health.lines(Severity::Note),
             findings: &self.health.findings,
             metadata,
             feature_level: levels.as_ref().map(|levels| levels.finalised),

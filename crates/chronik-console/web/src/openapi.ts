@@ -2,7 +2,7 @@
 
 import { backup, deletedTopic } from "./openapi/backup";
 import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
-import { clientUsage, events, finding, groupFinding } from "./openapi/diagnostics";
+import { clientUsage, events, finding } from "./openapi/diagnostics";
 import { operationRoutes } from "./openapi/operations";
 import { backupWarning, ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
 import { signOnRoutes } from "./openapi/single-sign-on";
@@ -169,10 +169,7 @@ const cluster = about(
   object({
     cluster_id: string,
     healthy: boolean,
-    problems: array(string),
-    warnings: array(string),
-    notes: array(string),
-    findings: about("The same with codes and remedies.", array(finding)),
+    findings: array(finding),
     metadata: nullable(
       object({ controller: integer, epoch: integer, voters: maybeInteger, failures_tolerated: maybeInteger }),
     ),
@@ -512,7 +509,7 @@ const group = object({
   ),
   events: about("The latest first.", array(object({ at_ms: integer, generation: integer, what: string }))),
   recent_rebalances: about(RECENT_REBALANCES, integer),
-  findings: about("Causes of lag and of lost dead letters.", array(groupFinding)),
+  findings: about("Causes of lag and of lost dead letters.", array(finding)),
   delivery: about(
     "For a share group: numbers of records, since the start of each node.",
     nullable(

@@ -6,7 +6,7 @@ use chronik_types::{ErrorCode, Principal};
 
 use crate::acl::{Acl, AclFilter, Acls, CLUSTER_NAME, ResourceType};
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage};
+use crate::image::MetadataImage;
 use crate::record::{MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
 
 /// How many ACLs the filters of one request may be compared with: 100 scans of a full set.
@@ -18,7 +18,6 @@ pub(super) fn create(
     wanted: &[Acl],
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Vec<ItemResult<()>>> {
-    image.check_level(Capability::Acls)?;
     if wanted.len() > MAX_RECORDS_PER_USER_REQUEST {
         return Err(too_many("create"));
     }
@@ -47,7 +46,6 @@ pub(super) fn delete(
     filters: &[AclFilter],
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Vec<Vec<Acl>>> {
-    image.check_level(Capability::Acls)?;
     if filters.len() > MAX_RECORDS_PER_USER_REQUEST {
         return Err(too_many("delete"));
     }

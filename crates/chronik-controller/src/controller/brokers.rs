@@ -41,6 +41,7 @@ pub(super) fn register(
     }
     check_directory(image, request)?;
     check_features(image, request)?;
+    raise_to_baseline(image, records);
     let assumed = BrokerEpoch::new(assumed_index(image).get());
     let before = image.broker(request.node);
     let amends = match before {
@@ -116,14 +117,30 @@ fn check_directory(image: &MetadataImage, request: &RegisterBroker) -> ItemResul
     }
 }
 
+/// Raises the level of metadata that an older release wrote. This needs no check of the other brokers, because the
+/// handshake between nodes refuses every release below that level.
+fn raise_to_baseline(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
+    let level = image.feature(ChronikVersion::NAME);
+    if level.is_some_and(|level| level < ChronikVersion::Baseline as i16) {
+        records.push(MetadataRecord::FeatureLevelSet {
+            name: ChronikVersion::NAME.to_owned(),
+            level: ChronikVersion::Baseline as i16,
+        });
+    }
+}
+
 fn check_features(image: &MetadataImage, request: &RegisterBroker) -> ItemResult<()> {
     for (name, level) in image.features() {
+        let level = match name.as_str() {
+            ChronikVersion::NAME => (*level).max(ChronikVersion::Baseline as i16),
+            _ => *level,
+        };
         let supported = request
             .features
             .iter()
             .find(|feature| feature.name == *name)
             .map_or((0, 0), |feature| (feature.min, feature.max));
-        if !(supported.0..=supported.1).contains(level) {
+        if !(supported.0..=supported.1).contains(&level) {
             return Err(ApiError::new(
                 ErrorCode::UnsupportedVersion,
                 format!(
@@ -278,9 +295,6 @@ pub(super) fn update_status(
             |broker| broker.disk_full = false,
             records,
         ),
-        WantedStatus::DiskFault(_) if !image.has_level(ChronikVersion::DiskFaults) => {
-            return Err(ApiError::bare(ErrorCode::UnsupportedVersion));
-        }
         WantedStatus::DiskFault(fault) => update_health(
             controller,
             image,
@@ -288,11 +302,6 @@ pub(super) fn update_status(
             |broker| broker.disk_fault = fault,
             records,
         ),
-        WantedStatus::Aside(_) | WantedStatus::Unreachable
-            if !image.has_level(ChronikVersion::Progress) =>
-        {
-            return Err(ApiError::bare(ErrorCode::UnsupportedVersion));
-        }
         WantedStatus::Unreachable => update_health(
             controller,
             image,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_types::ChronikVersion;
 use chronik_types::{CollectBTree, ErrorCode, TopicName};
 
 use super::ControllerSettings;
@@ -12,10 +13,9 @@ use crate::broker_config::{broker_config, validate_broker};
 use crate::config_def::MIN_ISR;
 use crate::error::{ApiError, ItemResult};
 use crate::group_config::{
-    BACKOFF, BACKOFF_MAX, BACKOFF_MODE, SHARE_ORDER, client_metrics_config, group_config,
-    validate_client_metrics, validate_group,
+    client_metrics_config, group_config, validate_client_metrics, validate_group,
 };
-use crate::image::{Capability, MetadataImage};
+use crate::image::MetadataImage;
 use crate::random::Random;
 use crate::record::{ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
@@ -125,22 +125,12 @@ fn alter_one(
                 "its configuration cannot be replaced",
             ));
         }
-        crate::topic_import::check_change(image, &before, &mut after, alteration.replace)?;
+        crate::topic_import::check_change(&before, &mut after, alteration.replace)?;
         let topic = image.topic(name.as_str());
         let partitions = topic.map_or(0, crate::image::TopicImage::partition_count);
         registry_topic::complete(image, name.as_str(), partitions, &mut after)?;
-        crate::schema_validation::check(image, &after)?;
+        crate::schema_validation::check(&after)?;
         check_levels(image, &after)?;
-    }
-    if matches!(resource, ConfigResource::Group(_))
-        && [BACKOFF_MODE, BACKOFF, BACKOFF_MAX]
-            .iter()
-            .any(|name| after.contains_key(*name))
-    {
-        image.check_level(Capability::ReleaseBackoff)?;
-    }
-    if matches!(resource, ConfigResource::Group(_)) && after.contains_key(SHARE_ORDER) {
-        image.check_level(Capability::KeyOrder)?;
     }
     check_sizes(&after)?;
     check_min_isr_is_kept(resource, &before, &after)?;
@@ -392,20 +382,16 @@ pub(super) fn check_levels(
     configs: &BTreeMap<String, String>,
 ) -> ItemResult<()> {
     let gated = [
-        (crate::backup::ENABLED, Capability::Backup),
-        (
-            crate::topic_config::FULL_DISK_RETENTION,
-            Capability::FullDiskRetention,
-        ),
-        (crate::topic_import::RECOVERED, Capability::Recovery),
-        (
-            crate::topic_config::INTERNAL_SEGMENT_BYTES,
-            Capability::SmallSegments,
-        ),
+        crate::topic_config::FULL_DISK_RETENTION,
+        crate::topic_import::RECOVERED,
     ];
-    let mut used = gated
-        .into_iter()
-        .chain(crate::table::NAMES.map(|name| (name, Capability::Tables)))
-        .filter(|(name, _)| configs.contains_key(*name));
-    used.try_for_each(|(_, capability)| image.check_level(capability))
+    let used = gated.into_iter().find(|name| configs.contains_key(*name));
+    let Some(name) = used.filter(|_| !image.has_level(ChronikVersion::SafeDefaults)) else {
+        return Ok(());
+    };
+    let text = format!(
+        "{name} needs level {} of chronik.version. Upgrade all nodes, then run `chronik cluster upgrade`.",
+        ChronikVersion::SafeDefaults as i16
+    );
+    Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
 }

@@ -12,7 +12,7 @@ use crate::credentials::{
     ScramAlteration, ScramCredential, ScramMechanism, SecretBytes, TokenChange,
 };
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage};
+use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
 /// The limit on delegation tokens in the cluster. It is needed because any user may create tokens.
@@ -71,7 +71,6 @@ pub(super) fn alter_scram(
 
 fn validate(image: &MetadataImage, alteration: &ScramAlteration) -> ItemResult<ScramMechanism> {
     let unacceptable = |why| Err(ApiError::new(ErrorCode::UnacceptableCredential, why));
-    image.check_level(Capability::Credentials)?;
     if alteration.user.is_empty() {
         return unacceptable("Username must not be empty");
     }
@@ -116,7 +115,6 @@ pub(super) fn create_admin(
     request: &CreateAdmin,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<bool> {
-    image.check_level(Capability::Credentials)?;
     let stored = image.credentials();
     let user = &request.user;
     if stored.was_admin_created(user) {
@@ -144,7 +142,6 @@ pub(super) fn alter_token(
     request: &AlterToken,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Timestamp> {
-    image.check_level(Capability::Credentials)?;
     let stored = image.credentials();
     let now = request.now;
     let mut write = |record| records.push(MetadataRecord::Credential(record));

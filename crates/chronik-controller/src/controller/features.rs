@@ -2,12 +2,10 @@
 //!
 //! Every registered broker must support the level, including fenced brokers, which may return. The levels that define
 //! the metadata format are never lowered, because an older release could not read the existing metadata.
-//! `transaction.version` requires level 4 of `chronik.version`, and the features of the group protocols require level
-//! 7.
 
 use std::collections::BTreeMap;
 
-use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, GroupProtocol, TransactionVersion};
+use chronik_types::{CollectBTree, ErrorCode};
 
 use super::ControllerSettings;
 use crate::error::{ApiError, ItemResult};
@@ -30,18 +28,10 @@ pub(super) fn update(
         .iter()
         .map(|u| (&u.feature, u))
         .collect_btree();
-    let chronik_level = updates
-        .values()
-        .find(|update| update.feature == ChronikVersion::NAME);
-    let chronik_level = chronik_level.map(|update| update.level);
-    let chronik_level = chronik_level
-        .or_else(|| image.feature(ChronikVersion::NAME))
-        .unwrap_or(0);
     let mut made = Vec::new();
     for update in updates.into_values() {
         let current = image.feature(&update.feature).unwrap_or_default();
-        let checked = check(settings, image, update, current)
-            .and_then(|()| check_dependency(update, chronik_level));
+        let checked = check(settings, image, update, current);
         checked.map_err(|why| {
             ApiError::new(
                 ErrorCode::InvalidUpdateVersion,
@@ -119,31 +109,6 @@ fn check(
         };
         return Err(format!(
             "Unsupported {name} downgrade from {current} to {level}. {why}"
-        ));
-    }
-    Ok(())
-}
-
-/// Checks that `chronik.version` is high enough for the updated feature. `chronik_level` is the level of
-/// `chronik.version` after the request.
-fn check_dependency(update: &FeatureUpdate, chronik_level: i16) -> Result<(), String> {
-    let name = &update.feature;
-    let level = update.level;
-    let needed = match name.as_str() {
-        TransactionVersion::NAME => ChronikVersion::Transactions as i16,
-        name if GroupProtocol::ALL
-            .iter()
-            .any(|protocol| protocol.feature() == name) =>
-        {
-            GroupProtocol::NEEDS as i16
-        }
-        _ => 0,
-    };
-    if level > 0 && chronik_level < needed {
-        return Err(format!(
-            "Invalid update version {level} for feature {name}. It depends on {} level {needed}. \
-             Upgrade all nodes, then run `chronik cluster upgrade`.",
-            ChronikVersion::NAME
         ));
     }
     Ok(())

@@ -11,7 +11,7 @@ use super::drains::{Departure, drain};
 use super::topics::check_replicas;
 use super::{Controller, election, moves, recreation, voters};
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage, TopicImage};
+use crate::image::{MetadataImage, TopicImage};
 use crate::intent::{MoveCause, NodeIntent};
 use crate::operation::{Operate, Operation, Plan, Unplaced};
 use crate::planner::{OFFLINE, Planner, Shrink};
@@ -39,7 +39,6 @@ fn decide(
     request: &Operate,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Plan> {
-    image.check_level(Capability::Operations)?;
     let limit = controller.settings.partitions_per_node_max;
     let planner = || Planner::new(image, &request.usage, limit);
     match &request.operation {

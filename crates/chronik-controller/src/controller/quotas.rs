@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_types::ErrorCode;
 
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage};
+use crate::image::MetadataImage;
 use crate::quota::{AlterClientQuotas, QuotaEntity};
 use crate::record::MetadataRecord;
 
@@ -24,7 +24,6 @@ pub(super) fn alter(
     }
     let mut quotas = image.client_quotas().clone();
     let results = request.entries.iter().map(|entry| {
-        image.check_level(Capability::Quotas)?;
         let entity = &entry.entity;
         if counts[entity] > 1 {
             let message = format!("Ignoring duplicate entity {entity}");

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use chronik_types::{
-    ChronikVersion, CollectBTree, DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, PartitionId,
-    ProducerId, TopicName,
+    CollectBTree, DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, PartitionId, ProducerId,
+    TopicName,
 };
 
 use super::election;
@@ -32,8 +32,6 @@ pub struct RecoveryPlan {
     pub endangered: Vec<(TopicName, PartitionId, PartitionRisk)>,
     /// How many partitions have survivors, but fewer than `min.insync.replicas`.
     pub below_min_isr: usize,
-    /// Whether `chronik.version` is raised, because the `QuorumRecovered` record needs a higher level.
-    pub raises_level: bool,
 }
 
 /// What happens to a partition that has no in-sync replica on a survivor.
@@ -66,16 +64,7 @@ impl RecoveryPlan {
         let alive: BTreeSet<_> = survivors.iter().filter_map(registered).collect_btree();
         let lost = mark.lost_voters.iter().filter_map(registered);
         let lost: BTreeSet<_> = lost.filter(|node| !alive.contains(node)).collect_btree();
-        let mut plan = Self {
-            raises_level: !image.has_level(ChronikVersion::Operations),
-            ..Self::default()
-        };
-        if plan.raises_level {
-            plan.records.push(MetadataRecord::FeatureLevelSet {
-                name: ChronikVersion::NAME.to_owned(),
-                level: ChronikVersion::Operations as i16,
-            });
-        }
+        let mut plan = Self::default();
         plan.clear_votes(image, lost.iter().copied().chain([mark.node]));
         plan.records.push(MetadataRecord::QuorumRecovered(mark));
         let next = image.next_producer_id().get();

@@ -146,13 +146,8 @@ impl World {
             .pending_elections()
             .filter_map(|pending| pending.choose(|_| Some(&tail)))
             .collect();
-        if self
-            .image
-            .has_level(chronik_types::ChronikVersion::DiskFaults)
-        {
-            for chosen in chosen {
-                self.submit_without_elections(ControllerRequest::CompleteElections(vec![chosen]));
-            }
+        for chosen in chosen {
+            self.submit_without_elections(ControllerRequest::CompleteElections(vec![chosen]));
         }
         response
     }

@@ -7,7 +7,7 @@ use chronik_types::{ErrorCode, TopicName};
 use super::ControllerSettings;
 use crate::config_def::invalid_value;
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage};
+use crate::image::MetadataImage;
 use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
 use crate::tiering::{COPY_DISABLED, ENABLED, STORE, store_refusal};
@@ -58,11 +58,8 @@ pub(super) fn complete(
             Ok(())
         };
     }
-    if !was_enabled {
-        if !settings.has_store {
-            return invalid(NO_STORE);
-        }
-        image.check_level(Capability::Tiering)?;
+    if !was_enabled && !settings.has_store {
+        return invalid(NO_STORE);
     }
     // Skip the checks if only `STORE` changes. Broker defaults may have changed since tiering was enabled, and that
     // must not prevent the topic's store from being recorded.

@@ -143,9 +143,9 @@ fn create_one(
         assigned(image, topic)?
     };
     registry_topic::complete(image, name.as_str(), replicas.len(), &mut configs)?;
-    crate::schema_validation::check(image, &configs)?;
+    crate::schema_validation::check(&configs)?;
     super::configs::check_levels(image, &configs)?;
-    crate::topic_import::check_creation(image, &name, &configs)?;
+    crate::topic_import::check_creation(&name, &configs)?;
     super::tiering::complete(
         &controller.settings,
         image,

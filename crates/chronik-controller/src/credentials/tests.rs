@@ -138,7 +138,7 @@ impl Cluster {
 
 #[test]
 fn each_user_of_a_request_gets_kafkas_error_and_only_valid_changes_are_stored() {
-    let mut cluster = Cluster::at_level(ChronikVersion::Security);
+    let mut cluster = Cluster::at_level(ChronikVersion::Baseline);
     let codes = cluster.codes(&alter(&[
         ("", Some(Sha256), Some(4096)),
         ("a", Some(Sha256), Some(4095)),
@@ -163,21 +163,8 @@ fn each_user_of_a_request_gets_kafkas_error_and_only_valid_changes_are_stored() 
 }
 
 #[test]
-fn nothing_is_written_below_the_feature_level() {
-    let mut cluster = Cluster::at_level(ChronikVersion::Operations);
-    for request in [
-        alter(&[("a", Some(Sha256), Some(4096))]),
-        admin("root"),
-        change(1, TokenChange::Create(token("t", "a"))),
-    ] {
-        assert_eq!(cluster.codes(&request), [ErrorCode::UnsupportedVersion]);
-    }
-    assert_eq!(*cluster.0.credentials(), Credentials::default());
-}
-
-#[test]
 fn the_admin_is_created_once_and_neither_reset_nor_resurrected() {
-    let mut cluster = Cluster::at_level(ChronikVersion::Security);
+    let mut cluster = Cluster::at_level(ChronikVersion::Baseline);
     let created = |is_new| ControllerResponse::CreateAdmin(Ok(is_new));
     assert_eq!(cluster.submit(&admin("root")), created(true));
     cluster.submit(&alter(&[("root", Some(Sha256), Some(4096))]));
@@ -199,7 +186,7 @@ fn the_admin_is_created_once_and_neither_reset_nor_resurrected() {
 
 #[test]
 fn a_token_is_renewed_by_its_principals_up_to_its_maximum_and_removed_after_its_expiry() {
-    let mut cluster = Cluster::at_level(ChronikVersion::Security);
+    let mut cluster = Cluster::at_level(ChronikVersion::Baseline);
     for id in ["t", "u", "v"] {
         cluster.submit(&change(10, TokenChange::Create(token(id, "owner"))));
     }
@@ -232,7 +219,7 @@ fn a_token_is_renewed_by_its_principals_up_to_its_maximum_and_removed_after_its_
 
 #[test]
 fn deleting_the_last_credential_of_a_user_removes_its_tokens() {
-    let mut cluster = Cluster::at_level(ChronikVersion::Security);
+    let mut cluster = Cluster::at_level(ChronikVersion::Baseline);
     cluster.submit(&admin("owner"));
     cluster.submit(&change(10, TokenChange::Create(token("t", "owner"))));
     cluster.submit(&change(10, TokenChange::Create(token("u", "other"))));
@@ -244,7 +231,7 @@ fn deleting_the_last_credential_of_a_user_removes_its_tokens() {
 
 #[test]
 fn the_number_and_the_size_of_an_owners_tokens_are_limited() {
-    let mut cluster = Cluster::at_level(ChronikVersion::Security);
+    let mut cluster = Cluster::at_level(ChronikVersion::Baseline);
     for id in 0..TOKENS_PER_OWNER_MAX {
         let record = CredentialRecord::TokenChanged(token(&id.to_string(), "owner"));
         cluster.0.credentials.replay(&record);

@@ -70,7 +70,9 @@ impl State {
     /// Returns an FNV-1a hash of the ids and partition counts of the subscribed topics. The hash is stored in the log.
     /// If a coordinator that computes it differently loads the group, the group rebalances once.
     pub(super) fn topics_hash(&self, cluster: &dyn ClusterMetadata) -> i64 {
-        let topics = self.subscribed_topics().filter_map(|name| cluster.topic(name));
+        let topics = self
+            .subscribed_topics()
+            .filter_map(|name| cluster.topic(name));
         let bytes = topics.flat_map(|(id, partitions)| {
             let id = *id.get().as_bytes();
             id.into_iter().chain((partitions as u64).to_be_bytes())

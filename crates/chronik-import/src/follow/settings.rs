@@ -102,14 +102,11 @@ impl Migration<'_> {
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
-        if copy.followed.is_some() || target.keeps_state().await? {
-            configs.insert(topic_import::SETTINGS.to_owned(), now.encode());
-        }
-        if configs.is_empty()
-            || target
-                .importing(std::slice::from_ref(name))
-                .await?
-                .is_empty()
+        configs.insert(topic_import::SETTINGS.to_owned(), now.encode());
+        if target
+            .importing(std::slice::from_ref(name))
+            .await?
+            .is_empty()
         {
             return Ok(now);
         }

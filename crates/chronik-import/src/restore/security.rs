@@ -10,7 +10,7 @@ use chronik_controller::acl::Acl;
 use chronik_controller::protections::{Protection, Protections};
 use chronik_controller::{BrokerRegistration, MetadataImage, ScramMechanism};
 use chronik_types::words::some_of;
-use chronik_types::{AclBinding, ChronikVersion, CollectBTree, ErrorCode, SecurityProtocol};
+use chronik_types::{AclBinding, CollectBTree, ErrorCode, SecurityProtocol};
 
 use super::Restore;
 use crate::error::Error;
@@ -143,19 +143,6 @@ impl Restore<'_> {
                 if !existing.contains_key(&entity) {
                     plan.quotas.push((entity, limits.collect()));
                 }
-            }
-        }
-        // Users are restored from their stored SCRAM keys, which an older node would ignore. So check the target's
-        // feature level first.
-        if !plan.users.is_empty() {
-            let described = client
-                .describe_operations(false)
-                .await
-                .map_err(Error::Target)?;
-            if described.feature_level < ChronikVersion::Backup as i16 {
-                let text = "restoring users needs a newer target: upgrade its nodes, then run `chronik cluster \
-                            upgrade`";
-                return Err(Error::Failed(text.to_owned()));
             }
         }
         plan.image = image;

@@ -23,12 +23,12 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_types::words::matches_pattern;
 use rustix::io::Errno;
 use tokio::sync::Notify;
-use chronik_types::words::matches_pattern;
 
-pub use self::fault::{Counters, Fault, FaultId};
 use self::fault::Faults;
+pub use self::fault::{Counters, Fault, FaultId};
 use self::file::SimFile;
 use self::tree::{Inode, InodeId, Node, Tree};
 use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Any unlisted gap is a corrupt range, which is repaired from another replica. If the file is missing or empty, all
-//! gaps count as corrupt, because segments may have been removed together with the file. Below feature level 21, the
+//! gaps count as corrupt, because segments may have been removed together with the file. Until an upgrade is finalised, the
 //! log may have been compacted before the file existed, so startup lists the log's gaps as valid.
 //!
 //! Out of scope: if the file is corrupt, as it can be after a crash, all gaps are accepted as valid. If a log is
@@ -219,7 +219,7 @@ impl PartitionLog {
     /// Writes an empty list of gaps when the log's only segment is closed. At that point, a compacted log cannot have a
     /// gap between segments yet.
     pub(super) fn begin_gaps(&self, state: &mut State) {
-        if state.may_have_gaps() && self.shared.integrity.stores_gaps.load(Ordering::Relaxed) {
+        if state.may_have_gaps() {
             // The write allocates the file's disk block now, so that compaction can later write the list even if the
             // disk is full.
             let _ = self.store_gaps(state, BTreeSet::new());
@@ -257,14 +257,7 @@ impl PartitionLog {
         state: &mut State,
         listed: BTreeSet<SegmentBounds>,
     ) -> Result<Written, FileError> {
-        // Write a placeholder instead of the list until the feature level enables the list, because an older release
-        // would not keep it up to date.
-        let is_enabled = self.shared.integrity.stores_gaps.load(Ordering::Relaxed);
-        let text = if is_enabled {
-            encode(&listed)
-        } else {
-            "-\n".to_owned()
-        };
+        let text = encode(&listed);
         let path = self.dir.join(FILE_NAME);
         let len = text.len() as u64;
         let failed = |e| FileError::new("write", &path, e);

@@ -61,15 +61,6 @@ impl LogManager {
         self.shared.integrity.scrub_requested.notified().await;
     }
 
-    /// Makes compacted logs record their offset gaps in `segment-gaps` files. After this call, older releases must not
-    /// open the data directory, because they would not keep those files up to date.
-    pub fn enable_gap_files(&self) {
-        self.shared
-            .integrity
-            .stores_gaps
-            .store(true, Ordering::Relaxed);
-    }
-
     /// Makes `segment-gaps` files mandatory: if a compacted log lacks the file, its offset gaps count as corrupt
     /// ranges. Older releases created logs without the file. This call is therefore safe only after an earlier start
     /// has written the file for those logs.

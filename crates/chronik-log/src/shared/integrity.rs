@@ -22,8 +22,6 @@ pub(crate) struct Integrity {
     pub(crate) ranges_repaired: AtomicU64,
     pub(crate) ranges_found: AtomicU64,
     pub(crate) scrub_passes: AtomicU64,
-    /// Whether logs write their `segment-gaps` files.
-    pub(crate) stores_gaps: AtomicBool,
     /// Whether every log with gaps is known to have written its `segment-gaps` file.
     pub(crate) requires_gaps: AtomicBool,
 }

@@ -262,7 +262,6 @@ impl SimWorld {
         let opened = LogManager::open(&self.env(), Path::new(DIR), options)
             .await
             .unwrap();
-        opened.0.enable_gap_files();
         opened.0.require_gap_files();
         opened
     }

@@ -47,14 +47,13 @@ impl Archive {
         self.put_parts(&key, vec![seal(&key, object)]).await
     }
 
-    /// Whether a version can be read. With `has_copy`, its second copy must be readable too.
+    /// Whether a version and its second copy can be read.
     pub async fn is_intact<T: Object>(
         &self,
         folder: Folder,
         version: Version,
-        has_copy: bool,
     ) -> Result<bool, ArchiveError> {
-        let copy = self.key_of_copy(folder, version).filter(|_| has_copy);
+        let copy = self.key_of_copy(folder, version);
         for key in [self.key(folder, version)].into_iter().chain(copy) {
             match self.get_object::<T>(&key).await {
                 Err(error) if error.is_damage() => return Ok(false),

@@ -1,7 +1,7 @@
 //! Checks a leader's response against the follower's log, before it changes that log.
 //!
-//! Frames between nodes have checksums, unless one node runs release 0.6.0 or older. The following rules catch corrupt
-//! responses even without checksums:
+//! Frames between nodes have checksums. The following rules also catch a response that was corrupted before its
+//! checksum was computed:
 //!
 //! | the response | is |
 //! |---|---|

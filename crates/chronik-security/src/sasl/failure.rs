@@ -38,8 +38,6 @@ pub enum Unavailable {
     StaleMetadata,
     TooManyPasswordChecks,
     NoSigningKeys,
-    GroupsNotEnabled,
-    SingleSignOnNotEnabled,
 }
 
 /// The error of RFC 7628 for a token that is not accepted.
@@ -122,14 +120,6 @@ impl fmt::Display for Failure {
             }
             Self::Unavailable(Unavailable::TooManyPasswordChecks) => {
                 "too many password checks are waiting"
-            }
-            Self::Unavailable(Unavailable::GroupsNotEnabled) => {
-                "groups need level 18 of chronik.version; this node is starting, or `chronik cluster upgrade` has \
-                 not run"
-            }
-            Self::Unavailable(Unavailable::SingleSignOnNotEnabled) => {
-                "single sign-on needs level 19 of chronik.version; this node is starting, or `chronik cluster \
-                 upgrade` has not run"
             }
             Self::Unavailable(Unavailable::NoSigningKeys) => {
                 "the token's key is unknown and the JWKS cannot be fetched"

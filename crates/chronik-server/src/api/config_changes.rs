@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
-    AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, IncrementalAlterConfigs,
+    AlterConfigOp, ApiError, ConfigAlteration, ConfigResource, IncrementalAlterConfigs,
     MetadataImage, applied_files, registry_topic, schema_validation, table, tiering,
 };
 use chronik_protocol::Str;
@@ -285,11 +285,7 @@ async fn check_advertised(
     advertised::check(op, &context.node.config.listeners).map_err(|why| {
         let text = format!("Invalid value for configuration {name}: {why}");
         ApiError::new(ErrorCode::InvalidConfig, text)
-    })?;
-    context
-        .node
-        .wait_for_level(Capability::AdvertisedListeners)
-        .await
+    })
 }
 
 async fn decide(

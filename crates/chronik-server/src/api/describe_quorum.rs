@@ -19,7 +19,7 @@ use chronik_protocol::generated::describe_quorum_response::{
     ReplicaState, StalledPartition, TopicData,
 };
 use chronik_settings::Endpoint;
-use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, Timestamp, Uuid};
+use chronik_types::{CollectBTree, ErrorCode, Timestamp, Uuid};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler, message};
@@ -249,7 +249,7 @@ fn image_of(node: &Broker) -> NodeImage {
 fn intended_voters(node: &Broker) -> Vec<i32> {
     let image = node.image();
     let config = &node.config;
-    let has_offers = config.join.is_empty() && image.has_level(ChronikVersion::Operations);
+    let has_offers = config.join.is_empty();
     let listed = config.voters.iter().map(|voter| voter.node_id);
     let listed = listed.filter(|id| {
         let intent = image.node_intent(*id);

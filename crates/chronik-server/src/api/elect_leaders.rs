@@ -72,7 +72,7 @@ async fn submit(
     for topics in parts {
         let log_ends = match kind {
             ElectionType::Preferred => None,
-            ElectionType::Unclean => Box::pin(context.node.log_ends(topics.as_deref())).await,
+            ElectionType::Unclean => Some(Box::pin(context.node.log_ends(topics.as_deref())).await),
         };
         let elections = chronik_controller::ElectLeaders {
             kind,

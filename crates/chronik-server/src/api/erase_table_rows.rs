@@ -15,8 +15,8 @@ use chronik_controller::{
 use chronik_protocol::generated::{
     EraseTableRowsRequest as Request, EraseTableRowsResponse as Response,
 };
+use chronik_types::ErrorCode;
 use chronik_types::words::counted;
-use chronik_types::{ChronikVersion, ErrorCode};
 
 use super::{Access, Context, Handled, Handler, message};
 
@@ -50,12 +50,6 @@ fn erase(context: &Context, request: &Request) -> Result<Response, ApiError> {
     context
         .authorize(AclOperation::Delete, Resource::topic(&request.topic))
         .map_err(ApiError::bare)?;
-    if !context.node.image().has_level(ChronikVersion::Safeguards) {
-        return Err(ApiError::new(
-            ErrorCode::InvalidRequest,
-            "erasing rows needs a newer feature level; run `chronik cluster upgrade`",
-        ));
-    }
     let bytes: usize = request.keys.iter().map(|erased| erased.key.len()).sum();
     if !(1..=ERASED_KEYS_MAX).contains(&request.keys.len()) || bytes > ERASED_BYTES_MAX {
         return Err(ApiError::new(
@@ -96,9 +90,7 @@ async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiErr
     let mut erasures = Erasures::parse(image.config(&resource, ERASURES).unwrap_or_default());
     let id = Some(request.erasure_id.to_string());
     let is_noted = erasures.0.insert(topic.name.to_string(), id.clone()) == Some(id);
-    // Do not record the erasure below the feature level `Decisions`. An older release does not know the configuration
-    // that stores erasures, and would refuse every later change to a topic with that configuration.
-    if is_noted || !image.has_level(ChronikVersion::Decisions) {
+    if is_noted {
         return Ok(());
     }
     let alteration = ConfigAlteration {

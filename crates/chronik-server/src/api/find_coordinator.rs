@@ -7,7 +7,6 @@
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_protocol::Str;
 use chronik_protocol::generated::find_coordinator_request::FindCoordinatorRequest;
@@ -101,14 +100,8 @@ async fn prepare(context: &Context, key_type: i8) {
             node.auto_create(None, &[CONSUMER_OFFSETS]).await;
         }
         TRANSACTION => {
-            if let Err(error) = node.wait_for_level(Capability::Transactions).await {
-                tracing::warn!(
-                    event = "transactions_unsupported",
-                    peer = %context.connection.peer,
-                    %error,
-                    "rejected a request for a transaction coordinator"
-                );
-            } else if node.image().topic(TRANSACTION_STATE).is_none() {
+            node.knows_its_cluster().await;
+            if node.image().topic(TRANSACTION_STATE).is_none() {
                 node.auto_create(None, &[TRANSACTION_STATE]).await;
             } else {
                 // Wait for pending leader elections of the topic. Otherwise the client could be directed to a node that
@@ -132,12 +125,6 @@ fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missin
             node.groups.partition_for(&image, key),
         ),
         TRANSACTION => {
-            if let Err(error) = image.check_level(Capability::Transactions) {
-                return Err(Missing {
-                    code: ErrorCode::TransactionalIdAuthorizationFailed,
-                    text: error.message.unwrap_or_default(),
-                });
-            }
             let partition = node.transactions.partition_for(&image, key);
             (image.topic(TRANSACTION_STATE), partition)
         }

@@ -8,7 +8,6 @@
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_coordinator::transaction::{Operation, Producer};
 use chronik_protocol::Str;
@@ -73,16 +72,6 @@ async fn init_transactional(
         (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
         (id, epoch) => Some(producer(id, epoch)),
     };
-    if let Err(error) = context.node.wait_for_level(Capability::Transactions).await {
-        tracing::warn!(
-            event = "transactions_refused",
-            peer = %context.connection.peer,
-            transactional_id = id.as_str(),
-            %error,
-            "refused a transactional producer"
-        );
-        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-    }
     let init = Operation::Init {
         timeout_ms: request.transaction_timeout_ms,
         expected,

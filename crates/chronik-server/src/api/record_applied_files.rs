@@ -77,7 +77,6 @@ async fn record(context: &Context, request: &Request) -> Result<String, ApiError
         .map(|item| (item.key.to_string(), item.value.to_string()))
         .collect_btree();
     let image = node.image();
-    AppliedFiles(&image).check_support()?;
     let alterations =
         chronik_io::task::blocking(move || AppliedFiles(&image).alterations(author, &items)).await;
     for alteration in alterations {

@@ -161,9 +161,5 @@ fn warnings(outcome: &Outcome) -> Vec<String> {
             observer.node_id
         ));
     }
-    if outcome.plan.raises_level {
-        warnings.push("chronik.version is raised to 2, so no node can run an older version afterwards; a lost voter \
-                       with an older version is refused but does not exit, so keep it stopped".to_owned());
-    }
     warnings
 }

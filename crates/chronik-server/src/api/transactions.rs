@@ -10,11 +10,10 @@ pub(super) mod end_txn;
 pub(super) mod import_transactions;
 pub(super) mod list_transactions;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_coordinator::transaction::{Operation, Owner, Producer, ProducerRequest};
 use chronik_protocol::Str;
-use chronik_types::{ChronikVersion, ErrorCode, Instant, ProducerEpoch, ProducerId};
+use chronik_types::{ErrorCode, Instant, ProducerEpoch, ProducerId};
 
 use super::Context;
 use crate::broker::late_requests::Sender;
@@ -23,11 +22,9 @@ pub(super) fn resource(transactional_id: &str) -> Resource<'_> {
     Resource::new(ResourceType::TransactionalId, transactional_id)
 }
 
-/// Checks that the client may write with a transactional id, and that the cluster has transactions.
-async fn admit(context: &Context, transactional_id: &str) -> Result<(), ErrorCode> {
-    context.authorize(AclOperation::Write, resource(transactional_id))?;
-    let level = context.node.wait_for_level(Capability::Transactions).await;
-    level.map_err(|error| error.code)
+/// Checks that the client may write with a transactional id.
+fn admit(context: &Context, transactional_id: &str) -> Result<(), ErrorCode> {
+    context.authorize(AclOperation::Write, resource(transactional_id))
 }
 
 /// A request of the first transaction protocol, which may be [late](crate::broker::late_requests).
@@ -82,11 +79,7 @@ pub(super) async fn update_producer(
     operation: Operation,
 ) -> Result<Producer, ErrorCode> {
     let node = &context.node;
-    let owner = if node.image().has_level(ChronikVersion::Maintenance) {
-        Owner::of(&context.principal)
-    } else {
-        Owner::default()
-    };
+    let owner = Owner::of(&context.principal);
     let mut request = ProducerRequest {
         transactional_id,
         operation,

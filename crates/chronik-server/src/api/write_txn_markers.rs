@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_protocol::generated::write_txn_markers_request::WritableTxnMarker;
 use chronik_protocol::generated::write_txn_markers_response::{
@@ -46,8 +45,7 @@ async fn check_access(context: &Context) -> Result<(), ErrorCode> {
     if !context.may(AclOperation::ClusterAction, Resource::CLUSTER) {
         context.authorize(AclOperation::Alter, Resource::CLUSTER)?;
     }
-    let level = context.node.wait_for_level(Capability::Transactions).await;
-    level.map_err(|error| error.code)
+    Ok(())
 }
 
 async fn write(context: &Context, requested: &[WritableTxnMarker]) -> Vec<WritableTxnMarkerResult> {

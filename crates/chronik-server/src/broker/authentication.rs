@@ -252,11 +252,6 @@ impl Broker {
             .ok_or(Failure::UnsupportedMechanism)?
             .verify(token)
             .await?;
-        // Refuse a token with group claims until the cluster supports group ACLs. If the token were accepted, the user
-        // would bypass the DENY ACLs of those groups.
-        if claims.groups != Groups::None && !self.image().has_level(ChronikVersion::GroupAcls) {
-            return Err(Failure::Unavailable(Unavailable::GroupsNotEnabled));
-        }
         Ok(Identity {
             expiry: Some(claims.expiry),
             source: CredentialSource::External,
@@ -267,7 +262,6 @@ impl Broker {
     async fn principal_of(&self, claims: Claims) -> Result<Principal, Failure> {
         let oidc = self.security.oidc.as_ref().map(|oidc| &oidc.config);
         if let Some(config) = oidc.filter(|config| account::is_of_person(config, &claims.all)) {
-            self.check_single_sign_on_level()?;
             return account::principal(config, &claims.all).map_err(Failure::InvalidToken);
         }
         let user = Principal::user(&claims.subject).with_groups(claims.groups.clone());
@@ -291,16 +285,6 @@ impl Broker {
             return Ok(user.with_groups(Groups::Unknown));
         }
         Ok(user)
-    }
-
-    /// Checks that the cluster supports single sign-on, because an older node would give an `Oidc:` principal the
-    /// permissions of `User:*`.
-    pub(crate) fn check_single_sign_on_level(&self) -> Result<(), Failure> {
-        if self.image().has_level(ChronikVersion::SingleSignOn) {
-            Ok(())
-        } else {
-            Err(Failure::Unavailable(Unavailable::SingleSignOnNotEnabled))
-        }
     }
 
     fn has_password(&self, user: &str) -> bool {
@@ -366,11 +350,11 @@ impl Broker {
     }
 
     /// Whether the initial admin user is still to be created. This is true if this node is configured with such a user,
-    /// the user does not exist yet, and the cluster's feature level allows storing the user.
+    /// and the metadata shows that the user was never created.
     pub(crate) fn is_admin_pending(&self, image: &MetadataImage) -> bool {
         let user = self.config.sasl.admin_user.as_ref();
         self.security.sasl.first_admin.is_some()
-            && image.has_level(ChronikVersion::Security)
+            && image.has_level(ChronikVersion::Baseline)
             && user.is_some_and(|user| !image.credentials().was_admin_created(user))
     }
 

@@ -15,11 +15,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_types::codec::DecodeError;
-use chronik_types::{ChronikVersion, NodeId, Offset, PartitionId, TopicId};
+use chronik_types::{NodeId, Offset, PartitionId, TopicId};
 
 use super::Broker;
 use super::message_format::MessageFormat;
-use super::node_reports::level_max;
 use crate::coordinator::BoundsSource;
 use crate::peer::{Channel, PeerApiKey};
 
@@ -107,8 +106,7 @@ impl Broker {
 
     fn remote_leader(&self, image: &MetadataImage, (topic, id): Key) -> Option<NodeId> {
         let leader = image.topic_by_id(topic)?.partition(id)?.leader?;
-        let can_respond = level_max(image.broker(leader)?) >= ChronikVersion::Maintenance as i16;
-        (can_respond && leader != self.config.node_id).then_some(leader)
+        (leader != self.config.node_id).then_some(leader)
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::{LogEnd, LogEnds};
 use chronik_types::codec::DecodeError;
-use chronik_types::{ChronikVersion, Offset, PartitionId, TopicId};
+use chronik_types::{Offset, PartitionId, TopicId};
 
 use super::Broker;
 use super::message_format::MessageFormat;
@@ -29,20 +29,14 @@ const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
 impl Broker {
     /// Returns the log ends of the running replicas of offline partitions. `topics` selects the partitions, and `None`
-    /// selects all offline partitions. Returns `None` if any running node has an older release.
+    /// selects all offline partitions.
     pub(crate) async fn log_ends(
         self: &Arc<Self>,
         topics: Option<&[(String, Vec<PartitionId>)]>,
-    ) -> Option<LogEnds> {
+    ) -> LogEnds {
         self.wait_for_read_barrier().await;
         let image = self.image();
         let clock = &self.env.clock;
-        if image
-            .running_node_without(ChronikVersion::Maintenance)
-            .is_some()
-        {
-            return None;
-        }
         let mut ends = LogEnds::new();
         let mut calls = Vec::new();
         for (node, logs) in image.logs_to_compare(topics) {
@@ -75,7 +69,7 @@ impl Broker {
             let replicas = logs.into_iter().map(|(topic, id)| (topic, id, node));
             ends.extend(replicas.zip(reported.unwrap_or_default()));
         }
-        Some(ends)
+        ends
     }
 
     /// Responds to another node's request for log ends.

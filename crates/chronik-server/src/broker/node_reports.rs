@@ -2,13 +2,11 @@
 //!
 //! ```text
 //! request:  version u8, scope u8
-//! response: version u8, software version string, usage, from version 1 on: option backup
+//! response: version u8, software version string, usage, option backup
 //! backup:   node i32, url string, store id uuid, interval i64, partitions i32, lag in offsets i64, lag in ms i64,
 //!           option lagging partition, age of the round i64, is behind bool, option error,
-//!           list of incomplete topic, list of shortened partition, from version 2 on: restore window i64
+//!           list of incomplete topic, list of shortened partition, restore window i64
 //! ```
-//! Requests go only to nodes that have registered with support for level 2 of `chronik.version`. Version 1 of the
-//! request needs level 11, and version 2 needs level 12. The response has the request's version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,9 +19,13 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, CollectBTree, NodeId};
 
 use super::Broker;
+use super::message_format::MessageFormat;
 use crate::peer::{Channel, PeerApiKey};
 
-const VERSION: u8 = 2;
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a node report",
+    version: 2,
+};
 
 /// Selects the replicas whose sizes a report includes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,37 +73,26 @@ impl NodeReport {
         }
     }
 
-    fn encode(&self, version: u8) -> Bytes {
-        let mut w = Writer::default();
-        w.u8(version);
-        w.str(&self.version);
-        self.usage.write(&mut w);
-        if version >= 1 {
-            w.option(self.backup.as_ref(), |w, backup| {
-                write_backup(w, backup, version)
-            });
-        }
-        w.bytes.into()
+    fn encode(&self) -> Bytes {
+        FORMAT.encode(|w| {
+            w.str(&self.version);
+            self.usage.write(w);
+            w.option(self.backup.as_ref(), write_backup);
+        })
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut r = Reader::new(bytes);
-        let version = read_version(&mut r)?;
-        let report = Self {
-            version: r.str()?,
-            usage: Usage::read(&mut r)?,
-            backup: if version >= 1 {
-                r.option(|r| read_backup(r, version))?
-            } else {
-                None
-            },
-        };
-        r.end()?;
-        Ok(report)
+        FORMAT.decode(bytes, |r| {
+            Ok(Self {
+                version: r.str()?,
+                usage: Usage::read(r)?,
+                backup: r.option(read_backup)?,
+            })
+        })
     }
 }
 
-fn write_backup(w: &mut Writer, status: &NodeBackup, version: u8) {
+fn write_backup(w: &mut Writer, status: &NodeBackup) {
     w.i32(status.node_id);
     w.str(&status.url);
     w.uuid(status.store_id);
@@ -116,12 +107,10 @@ fn write_backup(w: &mut Writer, status: &NodeBackup, version: u8) {
     for names in [&status.incomplete_topics, &status.shortened_partitions] {
         w.list(names.iter(), |w, name| w.str(name));
     }
-    if version >= 2 {
-        w.i64(status.window_ms);
-    }
+    w.i64(status.window_ms);
 }
 
-fn read_backup(r: &mut Reader<'_>, version: u8) -> Result<NodeBackup, DecodeError> {
+fn read_backup(r: &mut Reader<'_>) -> Result<NodeBackup, DecodeError> {
     let text = |r: &mut Reader<'_>| r.str().map(Str::from);
     Ok(NodeBackup {
         node_id: r.i32()?,
@@ -137,19 +126,8 @@ fn read_backup(r: &mut Reader<'_>, version: u8) -> Result<NodeBackup, DecodeErro
         error: r.option(text)?,
         incomplete_topics: r.list(text)?,
         shortened_partitions: r.list(text)?,
-        window_ms: if version >= 2 { r.i64()? } else { -1 },
+        window_ms: r.i64()?,
     })
-}
-
-fn read_version(r: &mut Reader<'_>) -> Result<u8, DecodeError> {
-    match r.u8()? {
-        version @ 0..=VERSION => Ok(version),
-        version => Err(DecodeError::UnsupportedVersion {
-            what: "a node report",
-            version,
-            newest: VERSION,
-        }),
-    }
 }
 
 /// Responds to another node's request for a report.
@@ -159,15 +137,13 @@ pub(crate) fn answer(
     backup: Option<NodeBackup>,
     body: &[u8],
 ) -> Result<Bytes, DecodeError> {
-    let mut r = Reader::new(body);
-    let version = read_version(&mut r)?;
-    let scope = [Scope::None, Scope::Moving, Scope::All].get(usize::from(r.u8()?));
+    let scope = FORMAT.decode(body, Reader::u8)?;
+    let scope = [Scope::None, Scope::Moving, Scope::All].get(usize::from(scope));
     let scope = *scope.ok_or(DecodeError::Invalid {
         what: "scope of a node report",
     })?;
-    r.end()?;
     let report = NodeReport::of(broker, image, scope);
-    Ok(NodeReport { backup, ..report }.encode(version))
+    Ok(NodeReport { backup, ..report }.encode())
 }
 
 /// The highest level of `chronik.version` that a broker supports.
@@ -175,11 +151,6 @@ pub(crate) fn level_max(broker: &BrokerRegistration) -> i16 {
     let mut features = broker.features.iter();
     let feature = features.find(|feature| feature.name == ChronikVersion::NAME);
     feature.map_or(0, |feature| feature.max)
-}
-
-/// Whether a broker is expected to respond with a report.
-pub(crate) fn reports(broker: &BrokerRegistration) -> bool {
-    !broker.fenced && level_max(broker) >= ChronikVersion::Operations as i16
 }
 
 impl Broker {
@@ -193,14 +164,12 @@ impl Broker {
     ) -> BTreeMap<NodeId, NodeReport> {
         let me = self.config.node_id;
         let clock = &self.env.clock;
-        let others = image.brokers().filter(|b| b.node != me && reports(b));
+        let others = image.brokers().filter(|b| b.node != me && !b.fenced);
         let calls = others.filter_map(|broker| {
             let address = self.peers.address(broker.node)?;
             let channel = Channel::Control;
             let key = PeerApiKey::NodeReport;
-            let supports = |level: ChronikVersion| u8::from(level_max(broker) >= level as i16);
-            let version = supports(ChronikVersion::Backup) + supports(ChronikVersion::BackupSweep);
-            let body = Bytes::from(vec![version, scope as u8]);
+            let body = FORMAT.encode(|w| w.u8(scope as u8));
             let call = self.peers.call(broker.node, &address, channel, key, body);
             Some((broker.node, call))
         });
@@ -223,47 +192,18 @@ impl Broker {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::{PartitionId, TopicId, Uuid};
+    use chronik_types::Uuid;
 
     use super::*;
 
     #[test]
-    fn a_stored_report_of_version_0_is_read() {
+    fn a_stored_report_is_read() {
         let stored: &[&[u8]] = &[
-            b"\0\0\0\0\x031.2",
-            b"\0\0\0\x01\0\0\0\x04\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x08",
-            b"\0\0\0\x01aaaaaaaaaaaaaaaa\0\0\0\x02\0\0\0\0\0\0\0\x07",
-        ];
-        let key = (
-            TopicId::new(Uuid::from_bytes([b'a'; 16])),
-            PartitionId::new(2),
-        );
-        let report = NodeReport {
-            version: "1.2".to_owned(),
-            usage: Usage {
-                disks: [(
-                    NodeId::new(4),
-                    Disk {
-                        total: 9,
-                        usable: 8,
-                    },
-                )]
-                .into(),
-                sizes: [(key, 7)].into(),
-            },
-            backup: None,
-        };
-        assert_eq!(NodeReport::decode(&stored.concat()).unwrap(), report);
-        assert_eq!(report.encode(0), stored.concat());
-    }
-
-    #[test]
-    fn stored_reports_of_versions_1_and_2_are_read() {
-        let stored: &[&[u8]] = &[
-            b"\x01\0\0\0\x031.2\0\0\0\0\0\0\0\0",
+            b"\x02\0\0\0\x031.2\0\0\0\0\0\0\0\0",
             b"\x01\0\0\0\x04\0\0\0\x01uaaaaaaaaaaaaaaaa\0\0\0\0\0\0\0\x05\0\0\0\x06",
             b"\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\x01\0\0\0\x01p\0\0\0\0\0\0\0\x09",
             b"\x01\x01\0\0\0\x01e\0\0\0\x01\0\0\0\x01t\0\0\0\x01\0\0\0\x01s",
+            b"\0\0\0\0\0\0\0\x0a",
         ];
         let backup = NodeBackup {
             node_id: 4,
@@ -279,15 +219,10 @@ mod tests {
             error: Some("e".into()),
             incomplete_topics: vec!["t".into()],
             shortened_partitions: vec!["s".into()],
-            window_ms: -1,
+            window_ms: 10,
         };
         let report = NodeReport::decode(&stored.concat()).unwrap();
         assert_eq!(report.backup, Some(backup));
-        assert_eq!(report.encode(1), stored.concat());
-
-        let stored = [b"\x02", &stored.concat()[1..], b"\0\0\0\0\0\0\0\x0a"].concat();
-        let report = NodeReport::decode(&stored).unwrap();
-        assert_eq!(report.backup.as_ref().unwrap().window_ms, 10);
-        assert_eq!(report.encode(2), stored);
+        assert_eq!(report.encode(), stored.concat());
     }
 }

@@ -4,13 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::{
-    ApiError, Capability, MetadataImage, Operate, Operation, Plan, Requester, Usage,
-};
+use chronik_controller::{ApiError, MetadataImage, Operate, Operation, Plan, Requester, Usage};
 use chronik_types::ErrorCode;
 
 use super::Broker;
-use super::node_reports::{Scope, reports};
+use super::node_reports::Scope;
 use crate::telemetry::health::Stage;
 
 /// How long a node may take to report the sizes of all its replicas.
@@ -40,7 +38,6 @@ impl Broker {
         let mut waits_for = "the controller did not respond; it needs a majority of the voters";
         let done = async {
             self.health.reached(Stage::Ready).await;
-            self.wait_for_level(Capability::Operations).await?;
             if let Some(old) = self.image().running_node_without(operation.level()) {
                 return Err(ApiError::new(
                     ErrorCode::UnsupportedVersion,
@@ -83,7 +80,7 @@ impl Broker {
     /// The disks of all running nodes, and the size of each partition's largest replica.
     async fn usage(&self, image: &MetadataImage) -> Result<Usage, ApiError> {
         let node_reports = self.node_reports(image, Scope::All, REPORT_MAX).await;
-        let mut active = image.brokers().filter(|b| b.is_active() && reports(b));
+        let mut active = image.brokers().filter(|b| b.is_active());
         if let Some(silent) = active.find(|broker| !node_reports.contains_key(&broker.node)) {
             return Err(ApiError::new(
                 ErrorCode::RequestTimedOut,

@@ -11,7 +11,7 @@ use chronik_security::tls::TlsStatus;
 use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::Broker;
-use super::node_reports::{NodeReport, Scope, reports};
+use super::node_reports::{NodeReport, Scope};
 
 /// How long to wait for a node's report. A node that takes longer counts as down.
 const REPORT_MAX: Duration = Duration::from_secs(1);
@@ -79,12 +79,11 @@ impl Survey {
         backups
     }
 
-    /// Whether a node is active and has sent its report. If the node's version is too old to send reports, being active
-    /// is enough.
+    /// Whether a node is active and has sent its report.
     fn is_up(&self, node: NodeId) -> bool {
-        self.image.broker(node).is_some_and(|broker| {
-            broker.is_active() && (self.reports.contains_key(&node) || !reports(broker))
-        })
+        self.image
+            .broker(node)
+            .is_some_and(|broker| broker.is_active() && self.reports.contains_key(&node))
     }
 
     /// The reasons why the node must not be stopped now.

@@ -7,8 +7,7 @@
 //!           with one: verdict option (own chain, objection option string)
 //! chain:    list of sized DER certificates
 //! ```
-//! Only a node with TLS sends the request, and only to nodes that have registered with support for level 5 of
-//! `chronik.version`. An older node is treated as if it did not respond.
+//! Only a node with TLS sends the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,12 +17,11 @@ use chronik_io::task;
 use chronik_security::tls::{TlsStatus, unix_seconds};
 use chronik_settings::INTERNAL_LISTENER;
 use chronik_tls::rustls::pki_types::CertificateDer;
+use chronik_types::NodeId;
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{ChronikVersion, NodeId};
 
 use super::Broker;
 use super::message_format::MessageFormat;
-use super::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
 
 const FORMAT: MessageFormat = MessageFormat {
@@ -113,13 +111,7 @@ impl Broker {
         };
         let others = image.brokers().filter(|b| b.node != self.config.node_id);
         let calls: Vec<_> = others
-            .map(|broker| {
-                let is_supported = level_max(broker) >= ChronikVersion::TlsReports as i16;
-                (
-                    broker.node,
-                    is_supported.then(|| call(broker.node)).flatten(),
-                )
-            })
+            .map(|broker| (broker.node, call(broker.node)))
             .collect();
         let clock = &self.env.clock;
         let deadline = clock.now() + RESPONSE_MAX;

@@ -15,7 +15,7 @@ use chronik_security::oidc::check::escape_as_user;
 use chronik_security::tls::first_to_expire;
 use chronik_settings::sasl::groups_requirement;
 use chronik_settings::{Endpoint, NodeConfig, Weakness};
-use chronik_types::{ChronikVersion, Instant};
+use chronik_types::Instant;
 
 use crate::broker::Broker;
 
@@ -121,8 +121,7 @@ impl SecurityChecks {
             let acls: Vec<Acl> = image.acls().iter().cloned().collect();
             let has_only_sign_ons =
                 node.security.oidc.is_some() && node.security.sasl.jwks.is_empty();
-            let has_groups = image.has_level(ChronikVersion::GroupAcls)
-                && (node.config.sasl.has_groups || has_only_sign_ons);
+            let has_groups = node.config.sasl.has_groups || has_only_sign_ons;
             let mut unmatchable = review::unmatchable(&acls);
             if !has_groups {
                 unmatchable.extend(review::needing_groups(&acls, &groups_requirement()));
@@ -144,10 +143,10 @@ impl SecurityChecks {
         let Some(oidc) = &node.security.oidc else {
             return;
         };
-        let provider = match node.check_single_sign_on_level() {
-            Ok(()) if tries_secret => oidc.probe().await,
-            Ok(()) => oidc.reach().await,
-            Err(cause) => Err(cause.to_string()),
+        let provider = if tries_secret {
+            oidc.probe().await
+        } else {
+            oidc.reach().await
         };
         let listeners = node.config.sasl.listeners.values();
         let issuers: Vec<_> = listeners

@@ -10,7 +10,7 @@ use chronik_client::health::{Health, Overview};
 use chronik_findings::ledger::{Changes, Rank};
 use chronik_findings::report::{Query, Watch};
 use chronik_findings::{Finding, Severity, Subject, code};
-use chronik_types::{ChronikVersion, NodeId};
+use chronik_types::NodeId;
 
 use super::{Diagnostics, STEP_MAX};
 use crate::tables::NodeAccess;
@@ -23,15 +23,6 @@ impl Diagnostics {
         loop {
             clock.sleep_until(next).await;
             next = clock.now() + self.interval();
-            // Skip this round if any unfenced node is older than 0.5.0. Such a node would deny the internal client's
-            // requests, and so would appear unhealthy.
-            let image = self.node.image();
-            if image.brokers().any(|broker| {
-                !broker.fenced && !image.node_supports(broker.node, ChronikVersion::SingleSignOn)
-            }) {
-                continue;
-            }
-            drop(image);
             let client = self
                 .connect(access)
                 .await

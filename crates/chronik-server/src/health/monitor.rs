@@ -14,9 +14,7 @@ use chronik_replication::health::{
     Aside, Assessment, BrokerState, ClusterView, NodeHealth, PeerWaits, SAMPLE_INTERVAL,
     Supervisor, WaitHistory,
 };
-use chronik_types::{
-    BrokerEpoch, ChronikVersion, CollectBTree, DiskFault, Instant, LinkFailure, NodeId,
-};
+use chronik_types::{BrokerEpoch, CollectBTree, DiskFault, Instant, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 
 use super::wire::Report;
@@ -285,7 +283,7 @@ impl Monitor {
                 .map(|leader| leader.node_id),
             reports: reports
                 .iter()
-                .map(|(id, report)| (*id, health_of(image, *id, report)))
+                .map(|(id, report)| (*id, report.health.clone()))
                 .collect_btree(),
             may_step_aside: node.in_force(image).settings.may_step_aside(),
         };
@@ -408,16 +406,6 @@ impl Monitor {
         }
         waits
     }
-}
-
-/// Returns a node's health from its report. A node of an older release writes its disk fault to the metadata instead,
-/// so for such a node the fault is read from the metadata.
-fn health_of(image: &MetadataImage, node: NodeId, report: &Report) -> NodeHealth {
-    let mut health = report.health.clone();
-    if !image.node_supports(node, ChronikVersion::HealthReports) {
-        health.disk_fault = image.broker(node).and_then(|broker| broker.disk_fault);
-    }
-    health
 }
 
 pub(super) fn broker_states(image: &MetadataImage) -> BTreeMap<NodeId, BrokerState> {

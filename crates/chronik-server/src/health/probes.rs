@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use chronik_controller::MetadataImage;
 use chronik_io::task::Owners;
-use chronik_types::{BrokerEpoch, ChronikVersion, Instant, LinkFailure, NodeId};
+use chronik_types::{BrokerEpoch, Instant, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 use tokio::sync::watch;
 
 use super::ClusterHealth;
 use super::monitor::Peer;
-use super::wire::{Report, Version};
+use super::wire::Report;
 use crate::peer::link::PADDING;
 use crate::peer::{Channel, ProbeConnection};
 
@@ -69,18 +69,11 @@ impl Probes {
                 .peers
                 .entry(peer)
                 .or_insert_with(|| Peer::new(broker_epoch));
-            if image.node_supports(peer, ChronikVersion::Progress)
-                && node.peers.address(peer).is_some()
-            {
+            if node.peers.address(peer).is_some() {
                 self.tasks.entry((peer, broker_epoch)).or_insert_with(|| {
                     let prober = Prober {
                         health: Arc::clone(health),
                         peer,
-                        version: if image.node_supports(peer, ChronikVersion::HealthReports) {
-                            Version::WithDiskAndClients
-                        } else {
-                            Version::First
-                        },
                         patience: self.patience,
                     };
                     let round = self.round.subscribe();
@@ -102,7 +95,6 @@ impl Probes {
 struct Prober {
     health: Arc<ClusterHealth>,
     peer: NodeId,
-    version: Version,
     patience: Duration,
 }
 
@@ -171,15 +163,10 @@ impl Prober {
                 .await?
             }
         };
-        let request = self
-            .health
-            .monitor
-            .lock()
-            .report
-            .encode(self.version, bytes);
+        let request = self.health.monitor.lock().report.encode(bytes);
         let sent_at = self.now();
         let response = connection.call(&request).await?;
-        let (report, _) = Report::decode(&response).map_err(|_| LinkFailure::Handshake)?;
+        let report = Report::decode(&response).map_err(|_| LinkFailure::Handshake)?;
         self.health
             .monitor
             .lock()

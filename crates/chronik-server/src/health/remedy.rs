@@ -10,7 +10,7 @@ use chronik_controller::{
 };
 use chronik_raft::RaftNode;
 use chronik_replication::health::{Aside, Assessment};
-use chronik_types::{AsideCause, ChronikVersion, LinkFailure, NodeId};
+use chronik_types::{AsideCause, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 use futures_util::future::join_all;
 
@@ -84,21 +84,13 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         if published == state || is_handing_over {
             continue;
         }
-        let leadership = *raft.leadership().borrow();
-        if !leadership.is_local {
-            let controller = leadership.leader.map(|leader| leader.node_id);
-            if controller
-                .is_some_and(|node| !image.node_supports(node, ChronikVersion::HealthReports))
-            {
-                let is_applied = publish_own_disk_fault(node, &image, &assessment).await;
-                published = state.filter(|_| is_applied);
-            }
+        if !raft.leadership().borrow().is_local {
             continue;
         }
         // The statuses are submitted together so that they share one log entry, which matters when a disk is slow.
         let submissions = statuses(&image, &assessment, &in_doubt)
             .into_iter()
-            .map(|(broker, status)| submit(node, broker, status, Route::Here));
+            .map(|(broker, status)| submit(node, broker, status));
         let is_applied = !join_all(submissions).await.contains(&false);
         if is_applied {
             in_doubt.clear();
@@ -149,24 +141,6 @@ pub(super) fn wait_for_restored<'a>(
     }
 }
 
-/// Submits this node's own disk fault to the controller. Returns true if the controller has applied the fault, or if
-/// there is nothing to submit. A controller of an older release expects each node to submit its own fault.
-async fn publish_own_disk_fault(
-    node: &Broker,
-    image: &MetadataImage,
-    assessment: &Assessment,
-) -> bool {
-    let own = statuses(image, assessment, &BTreeMap::new())
-        .into_iter()
-        .find(|(broker, status)| {
-            broker.node == node.config.node_id && matches!(status, WantedStatus::DiskFault(_))
-        });
-    match own {
-        Some((broker, status)) => submit(node, broker, status, Route::ToController).await,
-        None => true,
-    }
-}
-
 /// Returns the status to submit for each broker. Brokers that should return to normal service come first in the list.
 /// This order ensures that the stepped-aside brokers are a minority at all times. `in_doubt` has the statuses of
 /// submissions that failed. They may still be committed, so they are cleared like those in `image`.
@@ -189,9 +163,7 @@ fn statuses<'a>(
             .disk_fault
             .or(broker.disk_fault)
             .or(submitted.disk_fault)
-            .is_some()
-            && image.has_level(ChronikVersion::DiskFaults)
-            && image.node_supports(broker.node, ChronikVersion::HealthReports);
+            .is_some();
         let of_disk = of_disk.then_some(WantedStatus::DiskFault(wanted.disk_fault));
         let status = if wanted.cause == Some(AsideCause::FailedLinks)
             && is_unreachable(image, assessment, broker.node)
@@ -200,8 +172,7 @@ fn statuses<'a>(
         } else {
             WantedStatus::Aside(wanted.cause)
         };
-        let of_waits = wanted.cause.or(broker.aside).or(submitted.cause).is_some()
-            && image.has_level(ChronikVersion::Progress);
+        let of_waits = wanted.cause.or(broker.aside).or(submitted.cause).is_some();
         let mut both = [of_disk, of_waits.then_some(status)];
         // When the cause changes, set the new cause before clearing the old one. Otherwise the broker would briefly
         // have no cause and would rejoin its ISRs.
@@ -225,32 +196,15 @@ fn is_unreachable(image: &MetadataImage, assessment: &Assessment, node: NodeId) 
     })
 }
 
-/// Which controller may receive a status.
-#[derive(Clone, Copy)]
-enum Route {
-    /// Only this node. If a deposed controller forwarded its assessment, it could arrive after a newer one.
-    Here,
-    ToController,
-}
-
 /// Submits a broker's status, and returns whether the controller has applied it.
-async fn submit(
-    node: &Broker,
-    broker: &BrokerRegistration,
-    status: WantedStatus,
-    route: Route,
-) -> bool {
+async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus) -> bool {
     let request = UpdateBrokerStatus {
         node: broker.node,
         broker_epoch: broker.broker_epoch,
         status,
     };
-    let submitted = async {
-        match route {
-            Route::Here => node.controller.submit_here(request).await,
-            Route::ToController => node.controller.submit(request).await,
-        }
-    };
+    // The request is not forwarded, because the assessment of a deposed controller could arrive after a newer one.
+    let submitted = node.controller.submit_here(request);
     let Ok(Ok((_, Ok(())))) = tokio::time::timeout(CONTROLLER_WAIT, submitted).await else {
         return false;
     };

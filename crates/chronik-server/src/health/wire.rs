@@ -1,10 +1,9 @@
-//! The health report that a link probe and its response carry. It is sent to every node that supports level 20 of
-//! `chronik.version`.
+//! The health report that a link probe and its response carry.
 //!
 //! ```text
 //! report: version u8, option broker epoch u64, metadata end u64, throughput u64, is catching up bool, own waits,
-//!         list of (peer i32, link failure u8, waits for the link, waits for commits, from version 1: is dormant bool),
-//!         from version 1: disk fault u8, bytes per second to clients u64,
+//!         list of (peer i32, link failure u8, waits for the link, waits for commits, is dormant bool),
+//!         disk fault u8, bytes per second to clients u64,
 //!         length u32, padding
 //! waits:  recent window, window of a minute
 //! window: mean in ms u32, is stalled bool
@@ -17,21 +16,10 @@ use chronik_types::{BrokerEpoch, CollectBTree, DiskFault, LinkFailure};
 
 use crate::broker::message_format::MessageFormat;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Version {
-    First = 0,
-    /// Adds the disk fault and the traffic to clients. Sent to nodes that support level 26 of `chronik.version`.
-    WithDiskAndClients = 1,
-}
-
-impl Version {
-    const fn format(self) -> MessageFormat {
-        MessageFormat {
-            what: "a probe",
-            version: self as u8,
-        }
-    }
-}
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a probe",
+    version: 1,
+};
 
 /// The health report that a node sends to its peers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -47,8 +35,8 @@ pub(super) struct Report {
 
 impl Report {
     /// Encodes the report, padded to at least `bytes` bytes.
-    pub(super) fn encode(&self, version: Version, bytes: usize) -> Bytes {
-        version.format().encode(|w| {
+    pub(super) fn encode(&self, bytes: usize) -> Bytes {
+        FORMAT.encode(|w| {
             w.option(self.broker_epoch.map(BrokerEpoch::get), Writer::u64);
             w.u64(self.metadata_end);
             w.u64(self.prompt_throughput);
@@ -59,14 +47,10 @@ impl Report {
                 w.u8(waits.failure.map_or(0, |failure| failure as u8));
                 write_waits(w, waits.link);
                 write_waits(w, waits.commits);
-                if version != Version::First {
-                    w.bool(waits.is_dormant);
-                }
+                w.bool(waits.is_dormant);
             });
-            if version != Version::First {
-                DiskFault::write(self.health.disk_fault, w);
-                w.u64(self.health.client_bytes_per_second);
-            }
+            DiskFault::write(self.health.disk_fault, w);
+            w.u64(self.health.client_bytes_per_second);
             w.sized(|w| {
                 w.bytes
                     .extend_from_slice(&vec![0; bytes.saturating_sub(w.bytes.len())])
@@ -74,12 +58,7 @@ impl Report {
         })
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<(Self, Version), DecodeError> {
-        let version = if bytes.first() == Some(&0) {
-            Version::First
-        } else {
-            Version::WithDiskAndClients
-        };
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let read_peer = |r: &mut Reader<'_>| {
             Ok((
                 r.node()?,
@@ -87,11 +66,11 @@ impl Report {
                     failure: LinkFailure::read(r)?,
                     link: read_waits(r)?,
                     commits: read_waits(r)?,
-                    is_dormant: version != Version::First && r.bool()?,
+                    is_dormant: r.bool()?,
                 },
             ))
         };
-        version.format().decode(bytes, |r| {
+        FORMAT.decode(bytes, |r| {
             let mut report = Self {
                 broker_epoch: r.option(Reader::u64)?.map(BrokerEpoch::new),
                 metadata_end: r.u64()?,
@@ -103,12 +82,10 @@ impl Report {
                     ..NodeHealth::default()
                 },
             };
-            if version != Version::First {
-                report.health.disk_fault = DiskFault::read(r)?;
-                report.health.client_bytes_per_second = r.u64()?;
-            }
+            report.health.disk_fault = DiskFault::read(r)?;
+            report.health.client_bytes_per_second = r.u64()?;
             let _padding = r.sized()?;
-            Ok((report, version))
+            Ok(report)
         })
     }
 }
@@ -142,10 +119,11 @@ mod tests {
     #[test]
     fn a_stored_report_is_read_with_any_padding() {
         let stored: &[&[u8]] = &[
-            b"\0\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x08\x01",
+            b"\x01\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x08\x01",
             b"\0\0\0\x01\x01\0\0\0\x02\0",
             b"\0\0\0\x01\0\0\0\x03\x04",
             b"\0\0\0\x03\x01\0\0\0\x04\0\0\0\0\x05\x01\0\0\0\x06\0",
+            b"\x01\x02\0\0\0\0\0\0\0\x0a",
             b"\0\0\0\0",
         ];
         let waits = |mean_ms| Waits {
@@ -160,7 +138,7 @@ mod tests {
         };
         let peer = PeerWaits {
             failure: Some(LinkFailure::LargePackets),
-            is_dormant: false,
+            is_dormant: true,
             link: waits(3),
             commits: waits(5),
         };
@@ -175,26 +153,11 @@ mod tests {
                 ..NodeHealth::default()
             },
         };
-        let check = |report: &Report, version, stored: &[u8]| {
-            assert_eq!(report.encode(version, 0), stored);
-            let padded = report.encode(version, 2000);
-            assert_eq!(padded.len(), 2000);
-            assert_eq!(Report::decode(&padded).unwrap(), (report.clone(), version));
-        };
-        check(&report, Version::First, &stored.concat());
         report.health.disk_fault = Some(DiskFault::SlowReads);
         report.health.client_bytes_per_second = 10;
-        report
-            .health
-            .peers
-            .values_mut()
-            .for_each(|peer| peer.is_dormant = true);
-        let newer = [
-            b"\x01",
-            &stored[..4].concat()[1..],
-            b"\x01\x02\0\0\0\0\0\0\0\x0a",
-            stored[4],
-        ];
-        check(&report, Version::WithDiskAndClients, &newer.concat());
+        assert_eq!(report.encode(0), stored.concat());
+        let padded = report.encode(2000);
+        assert_eq!(padded.len(), 2000);
+        assert_eq!(Report::decode(&padded).unwrap(), report);
     }
 }

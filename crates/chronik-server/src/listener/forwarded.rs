@@ -24,12 +24,11 @@ use chronik_io::task;
 use chronik_security::audit::Caller;
 use chronik_security::quota::Mute;
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol, Uuid};
+use chronik_types::{NodeId, Principal, SecurityProtocol, Uuid};
 use tokio::sync::oneshot;
 
 use crate::api::{self, Answer, ConnectionInfo};
 use crate::broker::CONSOLE_LISTENER;
-use crate::broker::node_reports::level_max;
 use crate::net::Frame;
 use crate::peer::{Channel, PeerApiKey};
 use crate::services::Services;
@@ -63,25 +62,6 @@ pub enum ConsoleRequest {
     TopicTraffic(Option<String>),
 }
 
-impl ConsoleRequest {
-    /// Returns the level of `chronik.version` that the serving node must support. Also returns the name of the feature,
-    /// for use in the error message if the node does not support that level.
-    const fn requirement(&self) -> (ChronikVersion, &'static str) {
-        match self {
-            Self::Kafka(_) | Self::Traffic | Self::Clients | Self::Denials | Self::Followers => {
-                (ChronikVersion::Transactions, "the console")
-            }
-            Self::TrafficHistory | Self::GroupHistory(_) => {
-                (ChronikVersion::Maintenance, "a history")
-            }
-            Self::ClientInstances | Self::ClientMetrics(_) => {
-                (ChronikVersion::Groups, "client metrics")
-            }
-            Self::TopicTraffic(_) => (ChronikVersion::CutOver, "the traffic of each topic"),
-        }
-    }
-}
-
 /// A request, and the user on whose behalf it is made.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Forwarded {
@@ -100,10 +80,6 @@ impl Forwarded {
         let broker = image.broker(to).ok_or("the node is not registered")?;
         if broker.fenced {
             return Err("the node is fenced".to_owned());
-        }
-        let (level, feature) = self.request.requirement();
-        if level_max(broker) < level as i16 {
-            return Err(format!("the node runs a version without {feature}"));
         }
         let address = node.peers.address(to);
         let address = address.ok_or("the node has no internal listener")?;

@@ -39,7 +39,7 @@ use crate::metadata::recovery::Recovery;
 use crate::peer::connection_limits::{
     NodeConnections, UnauthenticatedConnections, UnauthenticatedSlot,
 };
-use crate::peer::frame::{self, Framing, Reply, Request};
+use crate::peer::frame::{self, Reply, Request};
 use crate::peer::handshake::{self, Accepted, HandshakeError};
 use crate::peer::repoll::repoll;
 use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret, transport};
@@ -93,7 +93,7 @@ impl PeerContext {
         accepted: &Accepted,
         reader: &mut BufReader<ReadHalf>,
     ) -> io::Result<Request> {
-        let read = accepted.framing.read_request(reader).await;
+        let read = frame::read_request(reader).await;
         let node = accepted.peer.member.node_id;
         // Without a secret, any process can claim a node id, so corrupt messages are counted only for known brokers.
         if read.is_ok() || self.peers.address(node).is_none() {
@@ -219,7 +219,7 @@ async fn serve(
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _permit = permits.try_acquire().map_err(|_| full())?;
     if lost_voters::is_lost(&context.raft, peer.member) {
-        return Ok(lost_voters::refuse(socket, accepted.framing, peer.member).await?);
+        return Ok(lost_voters::refuse(socket, peer.member).await?);
     }
     let replaced = nodes.admit(peer.member, channel);
     tracing::debug!(
@@ -236,7 +236,7 @@ async fn serve(
     let exchange = std::pin::pin!(async {
         tokio::select! {
             biased;
-            ended = write(writer, accepted.framing, outbox) => ended,
+            ended = write(writer, outbox) => ended,
             ended = read(context, accepted, frame::buffered(reader), responses) => ended,
         }
     });
@@ -265,13 +265,9 @@ async fn serve(
     ended.map_err(HandshakeError::from)
 }
 
-async fn write(
-    mut writer: WriteHalf,
-    framing: Framing,
-    mut outbox: mpsc::Receiver<Reply>,
-) -> io::Result<()> {
+async fn write(mut writer: WriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::Result<()> {
     while let Some(response) = outbox.recv().await {
-        framing.write_response(&mut writer, &response).await?;
+        frame::write_response(&mut writer, &response).await?;
     }
     Ok(())
 }

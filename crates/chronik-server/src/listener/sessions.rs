@@ -19,7 +19,7 @@ use bytes::Bytes;
 use chronik_controller::BrokerRegistration;
 use chronik_io::task::BoxFuture;
 use chronik_security::sessions::{Digest, Grant, Origin, Session, Standing};
-use chronik_types::{ChronikVersion, LogIndex, NodeId};
+use chronik_types::{LogIndex, NodeId};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -28,7 +28,6 @@ use tokio::time::timeout;
 pub(super) use self::token::Token;
 use self::wire::{Request, Response};
 use crate::broker::Broker;
-use crate::broker::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
 
 const HOLDERS_MAX: usize = 3;
@@ -240,7 +239,7 @@ fn may_be_running(node: &Broker, holder: NodeId) -> bool {
         && node
             .image()
             .broker(holder)
-            .is_some_and(|other| other.is_active() && has_sessions(other))
+            .is_some_and(BrokerRegistration::is_active)
 }
 
 /// Sends a request to a holder, and returns `None` if the holder does not respond in time. A request to another node is
@@ -261,8 +260,7 @@ fn call(
         let node = Arc::clone(node);
         return Box::pin(async move { timeout(limit, serve(&node, key, request)).await.ok() });
     }
-    let is_supported = node.image().broker(to).is_some_and(has_sessions);
-    let address = node.peers.address(to).filter(|_| is_supported);
+    let address = node.peers.address(to);
     let channel = Channel::Console;
     let api = PeerApiKey::Session;
     let body = request.encode(&key);
@@ -276,15 +274,11 @@ fn candidates(node: &Broker) -> Vec<NodeId> {
     let image = node.image();
     let own = node.config.node_id;
     let others = image.brokers().filter(|broker| broker.node != own);
-    let others = others.filter(|broker| broker.is_active() && has_sessions(broker));
+    let others = others.filter(|broker| broker.is_active());
     let mut others: Vec<_> = others.map(|broker| broker.node).collect();
     others.sort_unstable_by_key(|other| (*other < own, *other));
     others.truncate(HOLDERS_MAX - 1);
     others
-}
-
-fn has_sessions(broker: &BrokerRegistration) -> bool {
-    level_max(broker) >= ChronikVersion::Maintenance as i16
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use std::time::Duration;
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_settings::SessionTiming;
-use chronik_types::{BrokerEpoch, ChronikVersion, Instant, NodeId};
+use chronik_types::{BrokerEpoch, Instant, NodeId};
 use tokio::sync::Notify;
 
 /// A timer that fires this late means that this process was paused.
@@ -87,17 +87,6 @@ impl BrokerSessions {
         self.timing
     }
 
-    fn timeout_of(&self, broker: &BrokerRegistration) -> Duration {
-        let is_current = broker.features.iter().any(|feature| {
-            feature.name == ChronikVersion::NAME && feature.max >= ChronikVersion::Operations as i16
-        });
-        if is_current {
-            self.timing.timeout
-        } else {
-            self.timing.legacy_timeout
-        }
-    }
-
     /// Notes that the worker threads, which receive the heartbeats, are running.
     pub(crate) fn note_running(&self, now: Instant) {
         self.lock().note_activity(self.silence_max, now);
@@ -156,7 +145,7 @@ impl BrokerSessions {
                 .get(&node)
                 .filter(|s| s.broker_epoch == broker.broker_epoch);
             let heard = known.map_or(heard, |known| known.heard.max(heard));
-            let timeout = self.timeout_of(broker);
+            let timeout = self.timing.timeout;
             // Count the previous controller's session from its last heartbeat only if that heartbeat is more recent
             // than the session timeout. A longer silence probably means that this node was paused, so the previous
             // controller then gets a full session timeout.
@@ -229,7 +218,7 @@ impl BrokerSessions {
             if session.broker_epoch < broker.broker_epoch {
                 *session = fresh;
             }
-            let ends = session.heard + self.timeout_of(broker);
+            let ends = session.heard + self.timing.timeout;
             if session.is_gone || ends <= now {
                 expired.push((broker.node, broker.broker_epoch));
             } else {
@@ -256,15 +245,6 @@ impl BrokerSessions {
             .is_some_and(|session| session.is_confirmed)
     }
 
-    /// The longest session timeout of any registered broker.
-    pub(crate) fn longest_timeout(&self, image: &MetadataImage) -> Duration {
-        image
-            .brokers()
-            .map(|broker| self.timeout_of(broker))
-            .max()
-            .unwrap_or(self.timing.timeout)
-    }
-
     /// Whether this controller has received a heartbeat from a broker's registered process within the last half of the
     /// session timeout.
     pub(crate) fn is_confirmed(&self, broker: &BrokerRegistration, now: Instant) -> bool {
@@ -272,7 +252,7 @@ impl BrokerSessions {
             .sessions
             .get(&broker.node)
             .is_some_and(|session| {
-                session.is_confirmed && now.since(session.heard) <= self.timeout_of(broker) / 2
+                session.is_confirmed && now.since(session.heard) <= self.timing.timeout / 2
             })
     }
 

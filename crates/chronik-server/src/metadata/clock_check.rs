@@ -5,9 +5,7 @@
 //! response: version u8, time i64 (milliseconds since 1970)
 //! ```
 //! This node's clock is trusted if it is close to the median of the voters' clocks. That must hold for any value of the
-//! clocks of unresponsive voters. The last reading of a voter still counts while that voter is down. The request goes
-//! only to voters that have registered with support for level 6 of `chronik.version`. Voters with an older version
-//! count as agreeing with this node's clock.
+//! clocks of unresponsive voters. The last reading of a voter still counts while that voter is down.
 //!
 //! Out of scope: suspending deletion while the clock is not trusted. The suspension applies to all code that reads
 //! [`Clock::trusted_wall`].
@@ -20,7 +18,7 @@ use bytes::Bytes;
 use chronik_io::{Clock, WallReference};
 use chronik_raft::RaftNode;
 use chronik_types::codec::{Reader, Writer};
-use chronik_types::{ChronikVersion, CollectBTree, NodeId, Timestamp};
+use chronik_types::{CollectBTree, NodeId, Timestamp};
 
 use super::clock_jumps::ClockJumps;
 use super::quorum::address_of;
@@ -73,11 +71,9 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         let image = Arc::clone(&raft.image().borrow());
         let others = voters.iter().filter(|(node, _)| **node != me);
         let others = others.filter(|(node, _)| image.broker(**node).is_some());
-        let (current, older): (Vec<_>, Vec<_>) =
-            others.partition(|(node, _)| image.node_supports(**node, ChronikVersion::Maintenance));
+        let others: Vec<_> = others.collect();
         drop(image);
-        readings.extend(older.into_iter().map(|(node, _)| (*node, Reading::Agrees)));
-        let calls = current.into_iter().map(|(node, address)| {
+        let calls = others.into_iter().map(|(node, address)| {
             let channel = Channel::Control;
             let key = PeerApiKey::WallClock;
             (

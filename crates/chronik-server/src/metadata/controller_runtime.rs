@@ -237,8 +237,7 @@ impl Runtime {
             let now = self.clock.now();
             let (departed, may_be_more) = self.departed(&image, &expired, follows_outage);
             if may_be_more
-                && now.since(*waits_since.get_or_insert(now))
-                    < self.sessions.longest_timeout(&image) * 2
+                && now.since(*waits_since.get_or_insert(now)) < timeout * 2
                 && self.leadership.borrow().is_local
             {
                 match self.decide_without_isr_changes(term, image).await {

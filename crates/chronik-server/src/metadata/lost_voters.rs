@@ -15,7 +15,7 @@ use chronik_io::{Env, ExitCode};
 use chronik_raft::{Member, RaftNode};
 
 use crate::peer::Peers;
-use crate::peer::frame::{Framing, Reply};
+use crate::peer::frame::{self, Reply};
 use crate::peer::link::LOST_VOTER;
 use crate::peer::transport::Stream;
 
@@ -40,16 +40,16 @@ pub(crate) async fn until_lost(raft: &RaftNode, member: Member) {
 }
 
 /// Refuses all requests of a lost voter until its connection ends.
-pub(crate) async fn refuse(mut socket: Stream, framing: Framing, member: Member) -> io::Result<()> {
+pub(crate) async fn refuse(mut socket: Stream, member: Member) -> io::Result<()> {
     tracing::warn!(
         event = "lost_voter_refused",
         %member,
         "refusing a voter that was given up by `chronik cluster recover`; start it with an empty data directory"
     );
     loop {
-        let request = framing.read_request(&mut socket).await?;
+        let request = frame::read_request(&mut socket).await?;
         let reply = Reply::new(request.correlation, Err(LOST_VOTER.to_owned()));
-        framing.write_response(&mut socket, &reply).await?;
+        frame::write_response(&mut socket, &reply).await?;
     }
 }
 

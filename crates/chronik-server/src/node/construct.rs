@@ -588,7 +588,7 @@ fn replica_manager(setup: &Setup, storage: &Storage, peers: &Arc<Peers>) -> Arc<
         storage.logs.clone(),
         Arc::clone(config),
         replication,
-        Fetchers::new(env.clone(), Arc::clone(peers)),
+        Fetchers::new(env.clone(), Arc::clone(peers), config.memory_budget()),
         env.rng.uuid(),
     )
 }

@@ -7,7 +7,7 @@
 //! request:           key u16, correlation u32, body
 //! response:          correlation u32, status u8 (0 done, 1 refused with a reason), body
 //! ```
-//! The handshake uses plain frames, and negotiates the [`Framing`] of all later frames. Checksums are CRC-32C.
+//! The handshake uses plain frames, and all later frames are checksummed. Checksums are CRC-32C.
 //! A frame's checksum covers its list of ranges and its message, except for the bytes inside those ranges.
 //! The ranges are the payloads of large record batches. The follower already verifies each batch's own CRC,
 //! and checksumming those bytes twice would slow down bulk replication.
@@ -41,14 +41,6 @@ const CHECKSUMMED_HEAD: usize = 16;
 const RANGE_BYTES: usize = 8;
 /// The most ranges that a frame lists. The bytes of any further ranges are covered by the frame's checksum.
 const RANGES_MAX: usize = 1 << 16;
-
-/// The layout of a connection's requests and responses.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Framing {
-    /// Frames without checksums, for a peer of release 0.6.0 or older.
-    Plain,
-    Checksummed,
-}
 
 /// A received request.
 #[derive(Debug)]
@@ -132,119 +124,95 @@ pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), body: &[u8]) -> io
     to.flush().await
 }
 
-impl Framing {
-    pub(crate) async fn read_request(
-        self,
-        from: &mut (impl AsyncRead + Unpin),
-    ) -> io::Result<Request> {
-        let mut message = self.read_message(from).await?;
-        let head = head::<REQUEST_HEAD>(&mut message)?;
-        Ok(Request {
-            key: u16::from_be_bytes([head[0], head[1]]),
-            correlation: u32::from_be_bytes([head[2], head[3], head[4], head[5]]),
-            body: message,
-        })
-    }
+pub(crate) async fn read_request(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Request> {
+    let mut message = read_message(from).await?;
+    let head = head::<REQUEST_HEAD>(&mut message)?;
+    Ok(Request {
+        key: u16::from_be_bytes([head[0], head[1]]),
+        correlation: u32::from_be_bytes([head[2], head[3], head[4], head[5]]),
+        body: message,
+    })
+}
 
-    pub(crate) async fn write_request(
-        self,
-        to: &mut (impl AsyncWrite + Unpin),
-        key: u16,
-        correlation: u32,
-        body: &Bytes,
-    ) -> io::Result<()> {
-        let mut head = [0; REQUEST_HEAD];
-        head[..2].copy_from_slice(&key.to_be_bytes());
-        head[2..].copy_from_slice(&correlation.to_be_bytes());
-        let body = std::slice::from_ref(body);
-        write_all(to, self.begin_frame(&head, body, &[])?, body).await
-    }
+pub(crate) async fn write_request(
+    to: &mut (impl AsyncWrite + Unpin),
+    key: u16,
+    correlation: u32,
+    body: &Bytes,
+) -> io::Result<()> {
+    let mut head = [0; REQUEST_HEAD];
+    head[..2].copy_from_slice(&key.to_be_bytes());
+    head[2..].copy_from_slice(&correlation.to_be_bytes());
+    let body = std::slice::from_ref(body);
+    write_all(to, begin_frame(&head, body, &[])?, body).await
+}
 
-    pub(crate) async fn read_response(
-        self,
-        from: &mut (impl AsyncRead + Unpin),
-    ) -> io::Result<Response> {
-        let mut message = self.read_message(from).await?;
-        let head = head::<RESPONSE_HEAD>(&mut message)?;
-        let result = match head[4] {
-            0 => Ok(message),
-            _ => Err(String::from_utf8_lossy(&message).into_owned()),
-        };
-        Ok(Response {
-            correlation: u32::from_be_bytes([head[0], head[1], head[2], head[3]]),
-            result,
-        })
-    }
+pub(crate) async fn read_response(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Response> {
+    let mut message = read_message(from).await?;
+    let head = head::<RESPONSE_HEAD>(&mut message)?;
+    let result = match head[4] {
+        0 => Ok(message),
+        _ => Err(String::from_utf8_lossy(&message).into_owned()),
+    };
+    Ok(Response {
+        correlation: u32::from_be_bytes([head[0], head[1], head[2], head[3]]),
+        result,
+    })
+}
 
-    pub(crate) async fn write_response(
-        self,
-        to: &mut (impl AsyncWrite + Unpin),
-        reply: &Reply,
-    ) -> io::Result<()> {
-        let (status, body) = match &reply.result {
-            Ok(body) => (0, &body[..]),
-            Err(why) => (1, &[Bytes::copy_from_slice(why.as_bytes())][..]),
-        };
-        let mut head = [status; RESPONSE_HEAD];
-        head[..4].copy_from_slice(&reply.correlation.to_be_bytes());
-        write_all(
-            to,
-            self.begin_frame(&head, body, &reply.self_checked)?,
-            body,
-        )
-        .await
-    }
+pub(crate) async fn write_response(
+    to: &mut (impl AsyncWrite + Unpin),
+    reply: &Reply,
+) -> io::Result<()> {
+    let (status, body) = match &reply.result {
+        Ok(body) => (0, &body[..]),
+        Err(why) => (1, &[Bytes::copy_from_slice(why.as_bytes())][..]),
+    };
+    let mut head = [status; RESPONSE_HEAD];
+    head[..4].copy_from_slice(&reply.correlation.to_be_bytes());
+    write_all(to, begin_frame(&head, body, &reply.self_checked)?, body).await
+}
 
-    async fn read_message(self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
-        if self == Self::Plain {
-            return read(from, MESSAGE_BYTES_MAX).await;
-        }
-        let mut head = [0; CHECKSUMMED_HEAD];
-        from.read_exact(&mut head).await?;
-        let mut fields = &head[..];
-        let message_bytes = fields.get_u32() as usize;
-        let range_count = fields.get_u32() as usize;
-        let expected = fields.get_u32();
-        if fields.get_u32() != crc32_iscsi(&head[..CHECKSUMMED_HEAD - 4]) {
-            return Err(invalid("the head of a frame has a wrong checksum"));
-        }
-        if message_bytes > MESSAGE_BYTES_MAX || range_count > RANGES_MAX {
-            return Err(invalid("frame too long"));
-        }
-        let mut message = read_bytes(from, range_count * RANGE_BYTES + message_bytes).await?;
-        let ranges = message.split_to(range_count * RANGE_BYTES);
-        if checksum(&ranges, [&message[..]]) != expected {
-            return Err(invalid("a frame has a wrong checksum"));
-        }
-        Ok(message)
+async fn read_message(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
+    let mut head = [0; CHECKSUMMED_HEAD];
+    from.read_exact(&mut head).await?;
+    let mut fields = &head[..];
+    let message_bytes = fields.get_u32() as usize;
+    let range_count = fields.get_u32() as usize;
+    let expected = fields.get_u32();
+    if fields.get_u32() != crc32_iscsi(&head[..CHECKSUMMED_HEAD - 4]) {
+        return Err(invalid("the head of a frame has a wrong checksum"));
     }
+    if message_bytes > MESSAGE_BYTES_MAX || range_count > RANGES_MAX {
+        return Err(invalid("frame too long"));
+    }
+    let mut message = read_bytes(from, range_count * RANGE_BYTES + message_bytes).await?;
+    let ranges = message.split_to(range_count * RANGE_BYTES);
+    if checksum(&ranges, [&message[..]]) != expected {
+        return Err(invalid("a frame has a wrong checksum"));
+    }
+    Ok(message)
+}
 
-    /// Encodes the part of a frame that precedes the body. `head` is the start of the message.
-    fn begin_frame(
-        self,
-        head: &[u8],
-        body: &[Bytes],
-        self_checked: &[Range<usize>],
-    ) -> io::Result<BytesMut> {
-        let message_bytes = head.len() + body.iter().map(Bytes::len).sum::<usize>();
-        let mut frame = BytesMut::with_capacity(CHECKSUMMED_HEAD + head.len());
-        frame.put_u32(length(message_bytes)?);
-        if self == Self::Checksummed {
-            let self_checked = &self_checked[..self_checked.len().min(RANGES_MAX)];
-            let mut ranges = Vec::with_capacity(self_checked.len() * RANGE_BYTES);
-            for range in self_checked {
-                ranges.put_u32(length(head.len() + range.start)?);
-                ranges.put_u32(length(range.len())?);
-            }
-            let pieces = body.iter().map(|piece| &piece[..]);
-            frame.put_u32(length(self_checked.len())?);
-            frame.put_u32(checksum(&ranges, std::iter::once(head).chain(pieces)));
-            frame.put_u32(crc32_iscsi(&frame));
-            frame.put_slice(&ranges);
-        }
-        frame.put_slice(head);
-        Ok(frame)
+/// Encodes the part of a frame that precedes the body. `head` is the start of the message.
+fn begin_frame(head: &[u8], body: &[Bytes], self_checked: &[Range<usize>]) -> io::Result<BytesMut> {
+    let message_bytes = head.len() + body.iter().map(Bytes::len).sum::<usize>();
+    let mut frame = BytesMut::with_capacity(CHECKSUMMED_HEAD + head.len());
+    frame.put_u32(length(message_bytes)?);
+
+    let self_checked = &self_checked[..self_checked.len().min(RANGES_MAX)];
+    let mut ranges = Vec::with_capacity(self_checked.len() * RANGE_BYTES);
+    for range in self_checked {
+        ranges.put_u32(length(head.len() + range.start)?);
+        ranges.put_u32(length(range.len())?);
     }
+    let pieces = body.iter().map(|piece| &piece[..]);
+    frame.put_u32(length(self_checked.len())?);
+    frame.put_u32(checksum(&ranges, std::iter::once(head).chain(pieces)));
+    frame.put_u32(crc32_iscsi(&frame));
+    frame.put_slice(&ranges);
+    frame.put_slice(head);
+    Ok(frame)
 }
 
 /// Computes the checksum over the encoded list of ranges and over the message bytes that are outside those ranges.
@@ -322,30 +290,25 @@ mod tests {
 
     #[tokio::test]
     async fn requests_and_responses_round_trip() {
-        for framing in [Framing::Plain, Framing::Checksummed] {
-            for size in [0, 5, 100_000] {
-                let body = Bytes::from(vec![7; size]);
+        for size in [0, 5, 100_000] {
+            let body = Bytes::from(vec![7; size]);
+            let mut wire = Vec::new();
+            write_request(&mut wire, 10_001, 9, &body).await.unwrap();
+            let request = read_request(&mut &wire[..]).await.unwrap();
+            assert_eq!((request.key, request.correlation), (10_001, 9));
+            assert_eq!(request.body, body);
+            for result in [Ok(body.clone()), Err("no".to_owned())] {
                 let mut wire = Vec::new();
-                framing
-                    .write_request(&mut wire, 10_001, 9, &body)
-                    .await
-                    .unwrap();
-                let request = framing.read_request(&mut &wire[..]).await.unwrap();
-                assert_eq!((request.key, request.correlation), (10_001, 9));
-                assert_eq!(request.body, body);
-                for result in [Ok(body.clone()), Err("no".to_owned())] {
-                    let mut wire = Vec::new();
-                    let reply = Reply {
-                        correlation: 3,
-                        result: result.clone().map(|body: Bytes| {
-                            vec![body.slice(..2.min(size)), body.slice(2.min(size)..)]
-                        }),
-                        self_checked: Vec::new(),
-                    };
-                    framing.write_response(&mut wire, &reply).await.unwrap();
-                    let response = framing.read_response(&mut &wire[..]).await.unwrap();
-                    assert_eq!((response.correlation, response.result), (3, result));
-                }
+                let reply = Reply {
+                    correlation: 3,
+                    result: result.clone().map(|body: Bytes| {
+                        vec![body.slice(..2.min(size)), body.slice(2.min(size)..)]
+                    }),
+                    self_checked: Vec::new(),
+                };
+                write_response(&mut wire, &reply).await.unwrap();
+                let response = read_response(&mut &wire[..]).await.unwrap();
+                assert_eq!((response.correlation, response.result), (3, result));
             }
         }
     }
@@ -358,10 +321,7 @@ mod tests {
             self_checked: vec![2..4, 5..6],
         };
         let mut wire = Vec::new();
-        Framing::Checksummed
-            .write_response(&mut wire, &reply)
-            .await
-            .unwrap();
+        write_response(&mut wire, &reply).await.unwrap();
         wire
     }
 
@@ -374,10 +334,7 @@ mod tests {
         ]
         .concat();
         assert_eq!(checksummed_response().await, stored);
-        let response = Framing::Checksummed
-            .read_response(&mut &stored[..])
-            .await
-            .unwrap();
+        let response = read_response(&mut &stored[..]).await.unwrap();
         assert_eq!(response.result.unwrap(), "abXYcZd");
     }
 
@@ -388,7 +345,7 @@ mod tests {
         for bit in 0..intact.len() * 8 {
             let mut wire = intact.clone();
             wire[bit / 8] ^= 1 << (bit % 8);
-            let read = Framing::Checksummed.read_response(&mut &wire[..]).await;
+            let read = read_response(&mut &wire[..]).await;
             let is_covered = bit / 8 < body_start || intact[bit / 8].is_ascii_lowercase();
             assert_eq!(
                 read.is_err_and(|error| is_corrupt(&error)),
@@ -404,7 +361,7 @@ mod tests {
         assert!(read(&mut &long[..], HANDSHAKE_BYTES_MAX).await.is_err());
         let short = [0, 0, 0, 9, 1, 2];
         assert!(read(&mut &short[..], HANDSHAKE_BYTES_MAX).await.is_err());
-        let empty = [0, 0, 0, 2, 0, 0];
-        assert!(Framing::Plain.read_request(&mut &empty[..]).await.is_err());
+        let empty = begin_frame(&[0, 0], &[], &[]).unwrap();
+        assert!(read_request(&mut &empty[..]).await.is_err());
     }
 }

@@ -8,8 +8,7 @@
 //! caller:   proof 32 bytes
 //! ```
 //! The caller sends version 1, and offers checksums in its nonce (see the `secret` module). The acceptor agrees by
-//! sending version 2, and all later frames then have checksums. The proofs cover the offer of checksums, so a flipped
-//! bit cannot turn checksums off.
+//! sending version 2, and all later frames have checksums. Releases before 0.7.0 do neither, and are refused.
 //!
 //! A proof is the HMAC-SHA-256 of both sides' first messages, keyed with the secret. Each side adds its own label, so
 //! that a proof cannot be replayed or reflected. Without a secret (loopback only) the key is empty, and the listener
@@ -30,7 +29,7 @@ use chronik_types::{ClusterId, NodeId, Uuid};
 use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::frame::{self, Framing, HANDSHAKE_BYTES_MAX};
+use super::frame::{self, HANDSHAKE_BYTES_MAX};
 use super::secret::{Key, NONCE_BYTES, offers_checksums};
 use super::{Channel, Secret};
 
@@ -56,7 +55,6 @@ pub(crate) struct Accepted {
     pub(crate) channel: Channel,
     /// Whether the caller has proven that it knows a non-empty secret. If not, `peer` is unverified.
     pub(crate) has_secret: bool,
-    pub(crate) framing: Framing,
 }
 
 /// The caller's first message.
@@ -114,7 +112,7 @@ impl From<DecodeError> for HandshakeError {
 }
 
 /// Runs the handshake as the connecting node. `to` is the node that the caller expects to reach. Returns the identity
-/// of the node that has responded, and the framing of the connection.
+/// of the node that has responded.
 pub(crate) async fn introduce(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: Identity,
@@ -122,7 +120,7 @@ pub(crate) async fn introduce(
     channel: Channel,
     secret: &Secret,
     rng: &Rng,
-) -> Result<(Identity, Framing), HandshakeError> {
+) -> Result<Identity, HandshakeError> {
     with_timeout(async {
         let mut opening = Writer::default();
         opening.u8(VERSION);
@@ -142,10 +140,10 @@ pub(crate) async fn introduce(
             .split_at_checked(response.len().saturating_sub(PROOF_BYTES))
             .ok_or(DecodeError::Truncated)?;
         let mut r = Reader::new(acceptor_handshake);
-        let framing = match r.u8()? {
-            VERSION_WITH_CHECKSUMS => Framing::Checksummed,
-            version => check_version(version).map(|()| Framing::Plain)?,
-        };
+        match r.u8()? {
+            VERSION => return Err(HandshakeError::Refused(too_old(read_identity(&mut r)?))),
+            version => check_version(version, VERSION_WITH_CHECKSUMS)?,
+        }
         let peer = read_identity(&mut r)?;
         r.take(NONCE_BYTES)?;
         r.end()?;
@@ -160,7 +158,7 @@ pub(crate) async fn introduce(
             .finalize()
             .into_bytes();
         frame::write(stream, &proof).await?;
-        Ok((peer, framing))
+        Ok(peer)
     })
     .await
 }
@@ -183,13 +181,11 @@ pub(crate) async fn welcome(
         if let Err(why) = check(me, peer, to, channel) {
             return refuse(stream, why).await;
         }
-        let (version, framing) = if offers_checksums(&nonce) {
-            (VERSION_WITH_CHECKSUMS, Framing::Checksummed)
-        } else {
-            (VERSION, Framing::Plain)
-        };
+        if !offers_checksums(&nonce) {
+            return refuse(stream, too_old(peer)).await;
+        }
         let mut acceptor_handshake = Writer::default();
-        acceptor_handshake.u8(version);
+        acceptor_handshake.u8(VERSION_WITH_CHECKSUMS);
         write_identity(&mut acceptor_handshake, me);
         acceptor_handshake.bytes.extend(secret.nonce(rng, false));
         let acceptor_handshake = acceptor_handshake.bytes;
@@ -210,7 +206,6 @@ pub(crate) async fn welcome(
             peer,
             channel,
             has_secret: key.is_secret(),
-            framing,
         })
     })
     .await
@@ -270,9 +265,17 @@ fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(
     }
 }
 
+fn too_old(peer: Identity) -> String {
+    format!(
+        "node {} runs a release before 0.7.0; upgrade the cluster to 0.7.0 first, or stop all nodes and then start \
+         them with the new release",
+        peer.member.node_id
+    )
+}
+
 fn read_handshake(opening: &Bytes) -> Result<HandshakeStart, DecodeError> {
     let mut r = Reader::new(opening);
-    check_version(r.u8()?)?;
+    check_version(r.u8()?, VERSION)?;
     let channel = Channel::from_code(r.u8()?).ok_or(DecodeError::Invalid {
         what: "connection channel",
     })?;
@@ -288,14 +291,14 @@ fn read_handshake(opening: &Bytes) -> Result<HandshakeStart, DecodeError> {
     })
 }
 
-fn check_version(version: u8) -> Result<(), DecodeError> {
-    if version == VERSION {
+fn check_version(version: u8, newest: u8) -> Result<(), DecodeError> {
+    if version == newest {
         return Ok(());
     }
     Err(DecodeError::UnsupportedVersion {
         what: "the handshake",
         version,
-        newest: VERSION,
+        newest,
     })
 }
 
@@ -350,9 +353,7 @@ mod tests {
             )
             .await;
             drop(a);
-            called
-                .map(|(peer, _)| peer)
-                .map_err(|error| error.to_string())
+            called.map_err(|error| error.to_string())
         };
         let answering = async {
             let heard = welcome(&mut b, answerer.0, &theirs, &rng).await;
@@ -425,12 +426,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_caller_of_release_0_1_0_is_accepted_with_the_previous_secret() {
-        let proof = |label: &[u8], opening: &[u8], printed: &[u8]| {
-            let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"old");
-            let tag = ring::hmac::sign(&key, &[label, opening, printed].concat());
-            tag.as_ref().to_vec()
-        };
+    async fn a_node_of_release_0_6_0_is_refused_in_both_directions() {
+        let one = identity(1, 1, None);
+        let two = identity(2, 2, None);
+        let secret = Secret::new(b"s");
+        let rng = Rng::seeded(1);
+        let (mut a, mut b) = tokio::io::duplex(4096);
         let opening: [&[u8]; 6] = [
             &[1, 3],
             &[0; 16],
@@ -439,44 +440,10 @@ mod tests {
             &[0, 0, 0, 2],
             &[7; 16],
         ];
-        let opening = opening.concat();
-        for secret in [
-            Secret::new(b"old"),
-            Secret::new(b"new").with_previous(Some(b"old")),
-        ] {
-            let (mut a, mut b) = tokio::io::duplex(4096);
-            let calling = async {
-                frame::write(&mut a, &opening).await.unwrap();
-                let response = frame::read(&mut a, HANDSHAKE_BYTES_MAX).await.unwrap();
-                let (printed, theirs) = response.split_at(53);
-                assert_eq!(theirs, proof(b"answerer", &opening, printed));
-                let ours = proof(b"caller", &opening, printed);
-                frame::write(&mut a, &ours).await.unwrap();
-            };
-            let me = identity(2, 2, None);
-            let rng = Rng::seeded(1);
-            let ((), accepted) = tokio::join!(calling, welcome(&mut b, me, &secret, &rng));
-            let accepted = accepted.unwrap();
-            assert_eq!(
-                (accepted.peer, accepted.framing),
-                (identity(1, 1, None), Framing::Plain)
-            );
-        }
-    }
-
-    #[tokio::test]
-    async fn a_caller_uses_checksums_only_with_a_node_that_accepts_its_offer() {
-        let one = identity(1, 1, None);
-        let two = identity(2, 2, None);
-        let secret = Secret::new(b"s");
-        let rng = Rng::seeded(1);
-        let (mut a, mut b) = tokio::io::duplex(4096);
-        let (called, accepted) = tokio::join!(
-            introduce(&mut a, one, ANY_NODE, Channel::Append, &secret, &rng),
-            welcome(&mut b, two, &secret, &rng)
-        );
-        assert_eq!(called.unwrap(), (two, Framing::Checksummed));
-        assert_eq!(accepted.unwrap().framing, Framing::Checksummed);
+        frame::write(&mut a, &opening.concat()).await.unwrap();
+        welcome(&mut b, two, &secret, &rng).await.unwrap_err();
+        let response = frame::read(&mut a, HANDSHAKE_BYTES_MAX).await.unwrap();
+        assert!(response.starts_with(b"\xffnode 1 runs a release before 0.7.0"));
 
         let release_0_6_0 = async {
             let opening = frame::read(&mut b, HANDSHAKE_BYTES_MAX).await.unwrap();
@@ -496,7 +463,12 @@ mod tests {
             introduce(&mut a, one, ANY_NODE, Channel::Append, &secret, &rng),
             release_0_6_0
         );
-        assert_eq!(called.unwrap(), (two, Framing::Plain));
+        assert!(
+            called
+                .unwrap_err()
+                .to_string()
+                .starts_with("node 2 runs a release before 0.7.0")
+        );
     }
 
     #[tokio::test]

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
 use super::corruption::CorruptMessages;
-use super::frame::{self, Framing};
+use super::frame::{self};
 use super::handshake;
 use super::peers::Caller;
 use super::progress::{ByteCount, Counted};
@@ -60,7 +60,6 @@ type Pending = Arc<Mutex<BTreeMap<u32, Reply>>>;
 #[derive(Clone)]
 pub(super) struct Counterpart {
     node: NodeId,
-    pub(super) framing: Framing,
     corrupt: Arc<CorruptMessages>,
 }
 
@@ -70,7 +69,7 @@ impl Counterpart {
         from: &mut (impl AsyncRead + Unpin),
     ) -> std::io::Result<frame::Response> {
         self.corrupt
-            .check(self.node, self.framing.read_response(from).await)
+            .check(self.node, frame::read_response(from).await)
     }
 }
 
@@ -160,7 +159,7 @@ pub(super) async fn introduce(
         Ok::<_, handshake::HandshakeError>((stream, peer))
     };
     match introduced.await {
-        Ok((stream, (peer, framing))) => {
+        Ok((stream, peer)) => {
             // The recorded refusal is cleared only if the cluster ids match. A successful handshake alone does not
             // prove a match: the control channel accepts different cluster ids, because voters use that channel to
             // agree on a cluster id.
@@ -169,7 +168,6 @@ pub(super) async fn introduce(
             }
             let counterpart = Counterpart {
                 node: peer.member.node_id,
-                framing,
                 corrupt: Arc::clone(&caller.corrupt),
             };
             Ok((stream, counterpart))
@@ -210,7 +208,6 @@ async fn run_connection(
     let (mut writer, sent) = Counted::new(writer);
     let silence_max = silence_max(channel);
     let pending = Pending::default();
-    let framing = peer.framing;
     let mut reading = chronik_io::task::spawn(read_responses(
         frame::buffered(reader),
         peer,
@@ -281,7 +278,7 @@ async fn run_connection(
                 (PeerApiKey::DescribeQuorum, Bytes::from_static(&PADDING))
             }
         };
-        let written = framing.write_request(&mut writer, key.code(), correlation, &body);
+        let written = frame::write_request(&mut writer, key.code(), correlation, &body);
         tokio::select! {
             biased;
             written = written => if written.is_err() {
@@ -330,12 +327,9 @@ mod tests {
     use super::*;
 
     const STEP_BYTES: usize = 50_000;
-    const FRAMING: Framing = Framing::Checksummed;
-
     fn peer() -> Counterpart {
         Counterpart {
             node: NodeId::new(2),
-            framing: FRAMING,
             corrupt: Arc::new(CorruptMessages::new(chronik_io::Clock::real())),
         }
     }
@@ -358,12 +352,10 @@ mod tests {
         let mut request = Vec::new();
         let mut response = Vec::new();
         let key = PeerApiKey::ReplicaFetch;
-        let written = FRAMING
-            .write_request(&mut request, key.code(), 1, &body)
-            .await;
+        let written = frame::write_request(&mut request, key.code(), 1, &body).await;
         written.unwrap();
         let reply = frame::Reply::new(1, Ok(body.clone()));
-        FRAMING.write_response(&mut response, &reply).await.unwrap();
+        frame::write_response(&mut response, &reply).await.unwrap();
         tokio::spawn(async move {
             let reads = request.chunks_mut(STEP_BYTES).map(|chunk| (true, chunk));
             let writes = response.chunks_mut(STEP_BYTES).map(|chunk| (false, chunk));
@@ -398,10 +390,10 @@ mod tests {
                 Arc::default(),
             ));
             tokio::spawn(async move {
-                while let Ok(request) = FRAMING.read_request(&mut theirs).await {
+                while let Ok(request) = frame::read_request(&mut theirs).await {
                     if answers_probes && request.key != PeerApiKey::Submit.code() {
                         let reply = frame::Reply::new(request.correlation, Ok(Bytes::new()));
-                        FRAMING.write_response(&mut theirs, &reply).await.unwrap();
+                        frame::write_response(&mut theirs, &reply).await.unwrap();
                     }
                 }
             });
@@ -433,13 +425,13 @@ mod tests {
             Arc::default(),
         ));
         for _ in 0..3 {
-            let request = tokio::time::timeout(IDLE_MAX * 2, FRAMING.read_request(&mut theirs))
+            let request = tokio::time::timeout(IDLE_MAX * 2, frame::read_request(&mut theirs))
                 .await
                 .unwrap()
                 .unwrap();
             assert!(request.body.len() > 9000);
             let reply = frame::Reply::new(request.correlation, Err(String::new()));
-            FRAMING.write_response(&mut theirs, &reply).await.unwrap();
+            frame::write_response(&mut theirs, &reply).await.unwrap();
         }
         tokio::time::timeout(IDLE_MAX * 2, outbox.closed())
             .await

@@ -366,15 +366,12 @@ mod tests {
             let secret = Secret::default();
             let rng = Rng::seeded(1);
             let met = handshake::welcome(&mut socket, identity(id), &secret, &rng).await;
-            let framing = met.unwrap().framing;
-            let request = framing.read_request(&mut socket).await.unwrap();
+            met.unwrap();
+            let request = frame::read_request(&mut socket).await.unwrap();
             let response = frame::Reply::new(request.correlation, Ok(Bytes::from(id.to_string())));
-            framing
-                .write_response(&mut socket, &response)
-                .await
-                .unwrap();
+            frame::write_response(&mut socket, &response).await.unwrap();
             // Keep the connection open until the caller has read the response.
-            let _ = framing.read_request(&mut socket).await;
+            let _ = frame::read_request(&mut socket).await;
         });
         address
     }

@@ -7,9 +7,10 @@ use chronik_types::{LinkFailure, NodeId};
 use tokio::io::BufReader;
 use tokio::time::timeout;
 
+use super::frame;
 use super::resolver::ConnectError;
 use super::transport::Stream;
-use super::{Channel, PeerApiKey, Peers, frame, link};
+use super::{Channel, PeerApiKey, Peers, link};
 
 /// A connection for link probes. It cannot be used again after a failure.
 pub(crate) struct ProbeConnection {
@@ -51,10 +52,7 @@ impl ProbeConnection {
 
     pub(crate) async fn call(&mut self, body: &Bytes) -> Result<Bytes, LinkFailure> {
         let exchange = async {
-            self.peer
-                .framing
-                .write_request(&mut self.stream, PeerApiKey::Probe.code(), 0, body)
-                .await?;
+            frame::write_request(&mut self.stream, PeerApiKey::Probe.code(), 0, body).await?;
             self.peer.read_response(&mut self.stream).await
         };
         let response = timeout(self.response_timeout, exchange)

@@ -8,8 +8,7 @@
 //!
 //! During a rotation of the secret, a node also has the previous secret. The accepting node sends its proof first, so
 //! it must work out which key the caller has. It uses the current key if the caller's nonce was made with that key, and
-//! otherwise the previous key. This is compatible with release 0.1.0, whose nonce is 16 unpredictable bytes and which
-//! never examines the peer's nonce.
+//! otherwise the previous key.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,8 +21,8 @@ pub(super) const NONCE_BYTES: usize = 16;
 const RANDOM_BYTES: usize = 12;
 const CHECKSUM_OFFER: &[u8] = b"CRC2";
 
-/// Whether the caller's nonce offers checksums. A caller on an older release sends a random nonce, which looks like an
-/// offer once in 2^32 connections. In that case the caller refuses the response and reconnects.
+/// Whether the caller's nonce offers checksums. A caller before release 0.7.0 sends a random nonce, which looks like an
+/// offer once in 2^32 connections. That caller then refuses the response.
 pub(super) fn offers_checksums(nonce: &[u8; NONCE_BYTES]) -> bool {
     nonce[..RANDOM_BYTES].ends_with(CHECKSUM_OFFER)
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::registry_topic::{OWNED, TOPIC};
-use chronik_controller::{ApiError, Capability, CreatableTopic, CreateTopics, ItemResult};
+use chronik_controller::{ApiError, CreatableTopic, CreateTopics, ItemResult};
 use chronik_coordinator::{Reply, Request};
-use chronik_types::{CONSUMER_OFFSETS, ChronikVersion, ErrorCode};
+use chronik_types::{CONSUMER_OFFSETS, ErrorCode};
 
 use super::{PEER, Registry, RegistryCall, wire};
 use crate::coordinator::registry::interface::RegistryResponse;
@@ -61,9 +61,6 @@ impl Registry {
                  cleanup.policy=compact, copy its records back, then {hand_over}"
             ));
         }
-        if let Err(error) = image.check_level(Capability::Registry) {
-            return failed(format!("Cannot create {TOPIC}: {error}"));
-        }
         let environment = self.environment(call);
         if let Some(response) = registry
             .serve_empty(call.request.clone(), environment)
@@ -104,7 +101,7 @@ impl Registry {
     /// or while another registry is running on it. The records are checked first, so that the operator learns of a bad
     /// record before stopping the other registry.
     pub(crate) async fn check_handover(self: &Arc<Self>) -> ItemResult<()> {
-        self.node.wait_for_level(Capability::Registry).await?;
+        self.node.knows_its_cluster().await;
         self.check_records().await?;
         self.check_no_other_registry().await
     }
@@ -118,9 +115,6 @@ impl Registry {
         let response = match topic.partition(PARTITION).and_then(|own| own.leader) {
             Some(leader) if leader == self.node.config.node_id => {
                 self.serve_record_check().await.ok()
-            }
-            Some(leader) if !image.node_supports(leader, ChronikVersion::ShareState) => {
-                return Ok(());
             }
             Some(leader) => self
                 .node
@@ -192,7 +186,7 @@ impl Registry {
     /// Refuses to enable schema validation on a topic if the built-in registry is not in use, because no schema id
     /// could be confirmed.
     pub(crate) async fn check_can_validate(self: &Arc<Self>) -> ItemResult<()> {
-        self.node.wait_for_level(Capability::Registry).await?;
+        self.node.knows_its_cluster().await;
         if !self.is_in_use() {
             self.node.wait_for_read_barrier().await;
         }

@@ -10,7 +10,7 @@ use chronik_remote::{
     WriteGate,
 };
 use chronik_settings::broker::BrokerSettings;
-use chronik_types::{ChronikVersion, Instant, LeaderEpoch, Timestamp};
+use chronik_types::{Instant, LeaderEpoch, Timestamp};
 use tokio::sync::{Semaphore, watch};
 
 use super::Remote;
@@ -154,11 +154,7 @@ impl Context {
         Version::after(previous, epoch, self.wall(), self.suffix())
     }
 
-    fn writes_copies(&self) -> bool {
-        self.node.image().has_level(ChronikVersion::Safeguards)
-    }
-
-    /// Stores an object and then a second copy of it, if the feature level supports copies. Used for objects that all
+    /// Stores an object and then a second copy of it. Used for objects that all
     /// topics depend on.
     pub(super) async fn put_twice<T: Object + Sync>(
         &self,
@@ -167,10 +163,7 @@ impl Context {
         object: &T,
     ) -> Result<(), ArchiveError> {
         self.archive.put(folder, version, object).await?;
-        if self.writes_copies() {
-            self.archive.put_copy(folder, version, object).await?;
-        }
-        Ok(())
+        self.archive.put_copy(folder, version, object).await
     }
 
     /// Returns when an object that was written or verified just now should next be read back and verified.
@@ -189,12 +182,7 @@ impl Context {
         if self.now() < *due {
             return Ok(false);
         }
-        if super::jobs::hedged(|| {
-            self.archive
-                .is_intact::<T>(folder, version, self.writes_copies())
-        })
-        .await?
-        {
+        if super::jobs::hedged(|| self.archive.is_intact::<T>(folder, version)).await? {
             *due = self.next_read_back();
             return Ok(false);
         }

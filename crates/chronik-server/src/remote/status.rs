@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
-use chronik_controller::{Capability, MetadataImage};
+use chronik_controller::MetadataImage;
 use chronik_metrics::Scrape;
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_operations_response::NodeBackup;
@@ -131,14 +131,11 @@ impl Remote {
         errors
     }
 
-    fn error(&self, image: &MetadataImage) -> Option<String> {
-        let refusal = image.check_level(Capability::Backup).err();
-        let refusal = refusal.filter(|_| image.broker(self.node.config.node_id).is_some());
+    fn error(&self) -> Option<String> {
         let errors = self.errors();
         let about = |subject: &str, error: Option<String>| Some(format!("{subject}: {}", error?));
-        refusal
-            .and_then(|refusal| refusal.message)
-            .or(errors.upload)
+        errors
+            .upload
             .or_else(|| about("evicted records cannot be read", self.reader.error()))
             .or_else(|| about("tiered records cannot leave the disks", errors.eviction))
             .or_else(|| {
@@ -179,7 +176,7 @@ impl Remote {
             }),
             partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
             round_age_ms: round.map_or(-1, age),
-            error: self.error(image).map(Str::from),
+            error: self.error().map(Str::from),
             ..NodeBackup::default()
         };
         let mut incomplete = self.uncataloged(image);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use chronik_remote::{Horizon, Round};
 use chronik_settings::broker::BrokerSettings;
-use chronik_types::{ChronikVersion, CollectBTree, Instant};
+use chronik_types::{CollectBTree, Instant};
 
 use super::context::{Context, Tick};
 use super::jobs::Jobs;
@@ -22,9 +22,7 @@ use super::{Remote, catalog, eviction, index, store_check, store_marks, sweep, u
 pub(crate) async fn run(remote: Arc<Remote>) {
     let node = &remote.node;
     let mut images = node.image.clone();
-    let ready = images.wait_for(|image| {
-        node.replicas.broker_epoch(image).is_some() && image.has_level(ChronikVersion::Backup)
-    });
+    let ready = images.wait_for(|image| node.replicas.broker_epoch(image).is_some());
     if ready.await.is_err() {
         return;
     }

@@ -174,17 +174,10 @@ impl ReplicaManager {
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         // The replication throttle rates are applied first, so that no new replica starts at an outdated rate.
         self.apply_rates(image);
-        if image.has_level(ChronikVersion::Maintenance) {
-            self.replication.enable_cleanup();
-        }
-        if image.has_level(ChronikVersion::DiskFaults) {
-            self.logs.enable_gap_files();
-        }
-        if image.has_level(ChronikVersion::Histories) {
+        // Above the baseline, every node has had a start that wrote the files. The baseline itself does not show that,
+        // because the controller raises older metadata to it before the logs are opened.
+        if image.has_level(ChronikVersion::SafeDefaults) {
             self.logs.require_gap_files();
-        }
-        if image.has_level(ChronikVersion::ReplicationWindow) {
-            self.fetchers.enable_windows(|| self.config.memory_budget());
         }
         let has_arrivals = image.has_level(ChronikVersion::SafeDefaults);
         self.replication

@@ -26,14 +26,14 @@ pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Clock;
 use chronik_io::sync::RwLock;
 use chronik_types::{
-    BrokerEpoch, ChronikVersion, CollectBTree, DiskFault, NodeId, PartitionId, TopicId, TopicName,
+    BrokerEpoch, CollectBTree, DiskFault, NodeId, PartitionId, TopicId, TopicName,
 };
 
 pub(crate) use bulk::{BulkTransfers, Transfer};
@@ -92,7 +92,6 @@ pub(crate) struct Replication {
     pub(crate) rebuild_shortage: RwLock<Option<(u64, u64)>>,
     /// The number of requests and responses on the connections to followers.
     pub(crate) messages: AtomicU64,
-    coordinates_cleanup: AtomicBool,
     /// Whether the feature level allows arrival times in replica fetches.
     pub(super) sends_arrivals: AtomicBool,
 }
@@ -128,20 +127,8 @@ impl Replication {
             rebuilds: DirtySet::default(),
             rebuild_shortage: RwLock::default(),
             messages: AtomicU64::new(0),
-            coordinates_cleanup: AtomicBool::new(false),
             sends_arrivals: AtomicBool::new(false),
         })
-    }
-
-    /// Whether replicas exchange their compaction progress. While this is false, the removal offset advances only in
-    /// partitions that have a single replica.
-    pub(crate) fn coordinates_cleanup(&self) -> bool {
-        self.coordinates_cleanup.load(Ordering::Relaxed)
-    }
-
-    /// Makes replicas exchange their compaction progress. Called once the cluster has feature level 6.
-    pub(crate) fn enable_cleanup(&self) {
-        self.coordinates_cleanup.store(true, Ordering::Relaxed);
     }
 
     /// The brokers that may join the ISRs of a topic.
@@ -209,14 +196,8 @@ impl Replication {
             &self.without_fault,
             without_fault.map(broker_epoch).collect_btree(),
         );
-        // Slow brokers may join an ISR only once all running nodes support health reports, because the controller of an
-        // older release would refuse them.
-        let may_join = image
-            .running_node_without(ChronikVersion::HealthReports)
-            .is_none();
         let slow = active().filter(|broker| {
-            may_join
-                && broker.has_fault()
+            broker.has_fault()
                 && !broker.disk_full
                 && broker.disk_fault.is_none_or(DiskFault::is_slowness)
         });

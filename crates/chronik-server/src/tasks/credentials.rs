@@ -12,7 +12,6 @@ use chronik_security::sasl::{AdminSecret, keys};
 use chronik_types::ChronikVersion;
 
 use crate::broker::Broker;
-use crate::telemetry::health::Stage;
 
 const RETRY: Duration = Duration::from_millis(200);
 const SUBMIT_MAX: Duration = Duration::from_secs(5);
@@ -39,28 +38,18 @@ async fn create_admin(node: &Broker) {
         AdminSecret::Credentials(credentials) => (**credentials).clone(),
     };
     let mut images = node.image.clone();
-    let mut has_level = async || {
-        let found = images.wait_for(|image| image.has_level(ChronikVersion::Security));
-        found.await.is_ok()
-    };
-    tokio::select! {
-        biased;
-        _ = has_level() => {}
-        () = node.health.reached(Stage::Ready) => {
-            tracing::warn!(
-                event = "admin_pending",
-                user,
-                "the first admin cannot be created below level 3 of chronik.version; upgrade all nodes, then run \
-                 `chronik cluster upgrade`"
-            );
-        }
-    }
+    // A failed wait means that the node is stopping.
+    drop(
+        images
+            .wait_for(|image| image.has_level(ChronikVersion::Baseline))
+            .await,
+    );
     let request = ControllerRequest::CreateAdmin(Box::new(CreateAdmin {
         user: user.clone(),
         credentials,
         decoy_key: keys::new_decoy_key(),
     }));
-    while has_level().await && node.is_admin_pending(&node.image()) {
+    while node.is_admin_pending(&node.image()) {
         let response = tokio::time::timeout(SUBMIT_MAX, node.controller.submit(request.clone()));
         if let Ok(Ok((_, ControllerResponse::CreateAdmin(Ok(true))))) = response.await {
             tracing::info!(event = "admin_created", user, "created the first admin");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_controller::{ControllerRequest, ControllerResponse, PendingElection};
 use chronik_raft::RaftNode;
-use chronik_types::{ChronikVersion, CollectBTree};
+use chronik_types::CollectBTree;
 
 use crate::broker::{Broker, log_tails};
 
@@ -31,7 +31,7 @@ pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
         let image = Arc::clone(&images.borrow_and_update());
         let now = node.env.clock.now();
         let mut pending = Vec::new();
-        if leadership.borrow_and_update().is_local && image.has_level(ChronikVersion::DiskFaults) {
+        if leadership.borrow_and_update().is_local {
             pending.extend(image.pending_elections());
         }
         let deadline_of = |key| {

@@ -130,7 +130,7 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
                     event = "features_unsupported",
                     %error,
                     "this version of Chronik does not support the cluster's feature levels; run the same version as \
-                     the other nodes"
+                     the other nodes, or finish their last upgrade with `chronik cluster upgrade`"
                 );
             }
             Err(failed) if warn_at.take_if(|at| *at <= node.env.clock.now()).is_some() => {

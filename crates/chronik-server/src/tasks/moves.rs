@@ -10,7 +10,7 @@ use std::time::Duration;
 use chronik_controller::{ControllerRequest, ControllerResponse, Drain, MetadataImage, Operation};
 use chronik_raft::{Leadership, RaftNode};
 use chronik_settings::broker::{BrokerSettings, MoveSettings};
-use chronik_types::{ChronikVersion, CollectBTree, Instant};
+use chronik_types::{CollectBTree, Instant};
 use tokio::sync::watch;
 
 use self::auto_rebalance::{AutoRebalance, Nodes};
@@ -54,11 +54,11 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Returns the image, if this node is the active controller and the cluster's feature level supports operations.
+    /// Returns the image, if this node is the active controller.
     fn controlled(&mut self) -> Option<Arc<MetadataImage>> {
         let image = Arc::clone(&self.images.borrow_and_update());
         let is_local = self.leadership.borrow_and_update().is_local;
-        (is_local && image.has_level(ChronikVersion::Operations)).then_some(image)
+        is_local.then_some(image)
     }
 
     fn settings(&self, image: &MetadataImage) -> MoveSettings {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_log::{Damage, LogError, LogRead};
 use chronik_replication::Compacted;
-use chronik_types::{ChronikVersion, LeaderEpoch, NodeId, Offset};
+use chronik_types::{LeaderEpoch, NodeId, Offset};
 
 use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
@@ -230,16 +230,6 @@ async fn repair_piece(
     let is_complete = |id: &NodeId| registration.isr.contains(id) || registration.elr.contains(id);
     let mut others = registration.replicas.clone();
     others.retain(|id| *id != node.config.node_id);
-    if !others.is_empty() && !image.has_level(ChronikVersion::Operations) {
-        let reason = "a repair needs chronik.version 2; finalise the upgrade";
-        return Err(if others.iter().any(is_complete) {
-            Failure::Other(reason.to_owned())
-        } else {
-            // No other replica has all committed records. Report the range as lost, because a coordinator that loads
-            // this partition would otherwise keep waiting for the repair.
-            Failure::Lost(reason)
-        });
-    }
     // Prepare two requests with different witnesses. A witness is an offset and its leader epoch, which the other
     // replica uses to check that both logs have the same history. The first request uses the last offset of the range.
     // The second request uses the offset after the range, which helps if recovery rebuilt this log's leader epochs
@@ -262,9 +252,7 @@ async fn repair_piece(
             partition.compacted()
         };
         let request = RangeFetch {
-            compacted: image
-                .has_level(ChronikVersion::Maintenance)
-                .then_some(compacted),
+            compacted: Some(compacted),
             ..request.clone()
         };
         let intact = match fetch_piece(request, fetch).await {

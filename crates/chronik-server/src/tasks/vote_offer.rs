@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::Operation;
-use chronik_types::ChronikVersion;
 
 use crate::broker::Broker;
 use crate::telemetry::health::Stage;
@@ -21,10 +20,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
     let is_listed = node.config.voters.iter().any(|voter| voter.node_id == me);
     if is_listed && node.config.join.is_empty() {
         node.health.reached(Stage::Ready).await;
-        let mut images = node.image.clone();
-        let has_level = images.wait_for(|image| image.has_level(ChronikVersion::Operations));
-        let has_level = has_level.await.is_ok();
-        while has_level && is_undecided(&node) {
+        while is_undecided(&node) {
             if !would_weaken_quorum(&node) {
                 node.operate(Operation::OfferVote(me), false, TIMEOUT_MS)
                     .await;

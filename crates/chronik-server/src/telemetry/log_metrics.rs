@@ -81,72 +81,56 @@ pub(crate) fn add_integrity(scrape: &mut Scrape, stats: &IntegrityStats) {
     scrape.gauge("corrupt_ranges", help, stats.ranges_corrupt);
 }
 
-/// Adds each running total twice: once as a counter, and once as an alias with the metric's former name. OpenMetrics
-/// does not allow both a counter `x_total` and another metric `x`, so the two names differ by more than the `_total`
-/// suffix.
 fn add_totals(scrape: &mut Scrape, logs: &LogStats) {
-    const ALIAS: &str = "Former name of the preceding counter.";
-    for (name, alias, help, total) in [
+    for (name, help, total) in [
         (
             "journal_commits",
-            "journal_windows",
             "Group commits of the journal, each with one sync.",
             logs.journal_commits,
         ),
         (
             "journal_operations",
-            "journal_records",
             "Operations written to the journal.",
             logs.records,
         ),
         (
             "journal_write_bytes",
-            "journal_written_bytes",
             "Bytes written to the journal.",
             logs.journal_bytes,
         ),
         (
             "journal_checkpoint_waits",
-            "journal_waits",
             "Times the journal waited for a checkpoint to free a file.",
             logs.journal_waits,
         ),
         (
             "checkpoints_completed",
-            "checkpoints",
             "Checkpoints completed.",
             logs.checkpoints,
         ),
         (
             "cleaner_compactions",
-            "cleaner_runs",
             "Compactions of a partition.",
             logs.cleaner_runs,
         ),
         (
             "cleaner_input_bytes",
-            "cleaner_read_bytes",
             "Bytes read by compaction.",
             logs.cleaner_read_bytes,
         ),
         (
             "cleaner_output_bytes",
-            "cleaner_written_bytes",
             "Bytes written by compaction.",
             logs.cleaner_written_bytes,
         ),
         (
             "cleaner_removed_records",
-            "cleaner_records_dropped",
             "Records removed by compaction.",
             logs.cleaner_records_dropped,
         ),
     ] {
         scrape
             .family(MetricType::Counter, name, help)
-            .add(&[], total);
-        scrape
-            .family(MetricType::Unknown, alias, ALIAS)
             .add(&[], total);
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
 use chronik_tls::{ClientAuth, TlsSettings};
-use chronik_types::{ChronikVersion, CollectBTree, Principal};
+use chronik_types::{CollectBTree, Principal};
 
 use crate::node_config::NodeConfig;
 use crate::node_config::listeners::prefixed;
@@ -37,11 +37,7 @@ const HANDLERS: [&str; 4] = [
 
 /// Returns a message that names the configuration that ACLs of `Group:` principals need in order to match any client.
 pub fn groups_requirement() -> String {
-    format!(
-        "groups need {GROUPS_CLAIM} and level {} of {}; only a single sign-on has groups without that setting",
-        ChronikVersion::GroupAcls as i16,
-        ChronikVersion::NAME
-    )
+    format!("groups need {GROUPS_CLAIM}; only a single sign-on has groups without that setting")
 }
 
 /// Whether the text has the syntax of `sasl.jaas.config`.

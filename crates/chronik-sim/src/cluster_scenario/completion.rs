@@ -98,7 +98,6 @@ fn unfinished_on(world: &World<'_>, image: &MetadataImage, at: usize) -> Option<
     let lacks_vote = || {
         world.roster.contains(at)
             && world.machines[at].host.entry() != Entry::Join
-            && image.has_level(ChronikVersion::Operations)
             && intent.vote.is_none()
             && !votes(world, node)
             && !waits_for_third_voter()

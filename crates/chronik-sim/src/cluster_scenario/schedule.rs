@@ -65,7 +65,7 @@ impl Shape {
             has_operations: true,
             machines: pick(&rng, &[3, 4, 4, 4, 5, 5]).unwrap_or(FOUNDERS),
             initial_level: match rng.below(3) {
-                0 => ChronikVersion::Initial,
+                0 => ChronikVersion::Baseline,
                 _ => ChronikVersion::NEWEST,
             },
         }

@@ -218,7 +218,6 @@ const SETTINGS: TableSettings = TableSettings {
     history: Duration::ZERO,
     retention: None,
     takeover: None,
-    allows_format_2: true,
     is_imported: false,
     erasures: chronik_controller::table::Erasures(std::collections::BTreeMap::new()),
 };

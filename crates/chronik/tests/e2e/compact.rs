@@ -173,8 +173,8 @@ async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
         let found = read(&connection).await;
         assert!(found.len() < written.records.len(), "{} stay", found.len());
         assert_is_compaction(&found, &written);
-        assert!(node.metric("chronik_cleaner_runs") > 0.0);
-        assert!(node.metric("chronik_cleaner_records_dropped") > 0.0);
+        assert!(node.metric("chronik_cleaner_compactions_total") > 0.0);
+        assert!(node.metric("chronik_cleaner_removed_records_total") > 0.0);
         assert_eq!(node.metric("chronik_cleaner_uncleanable_partitions"), 0.0);
         let client = Client::connect(std::slice::from_ref(&node.kafka));
         let client = client.await.unwrap();

@@ -70,7 +70,7 @@ fn files_are_private_and_the_health_endpoints_respond() {
         "{ready}"
     );
     let metrics = node.metrics();
-    assert!(metrics.has("chronik_journal_windows"), "{metrics}");
+    assert!(metrics.has("chronik_journal_commits_total"), "{metrics}");
     assert_eq!(node.terminate(), Some(0));
 }
 

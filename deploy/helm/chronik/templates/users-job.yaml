@@ -6,9 +6,6 @@
 {{- $users = append $users (dict "name" . "acls" (list (list "--operation" "describe" "--cluster"))) }}
 {{- end }}
 {{- if and $users (int .Values.replicas) }}
-{{- if regexMatch `^v?0\.[0-3]\.` (include "chronik.text" .Values.image.tag) }}
-{{- fail "this chart creates users with a command of image 0.4.0: remove image.tag, or use the chart of that version" }}
-{{- end }}
 {{- $commands := list }}
 {{- range $user := $users }}
 {{- $name := include "chronik.text" $user.name | required "each item of auth.users needs a name" }}

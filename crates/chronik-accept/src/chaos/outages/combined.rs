@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
+use chronik_testkit::finding_texts;
 use chronik_testkit::process::supervised;
 
 use super::traffic::{TOPIC, Traffic};
@@ -218,7 +219,7 @@ fn replay(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
             // The status is sampled every 5 s, because replication stalls only at times, depending on how much of the
             // link the readers use.
             if tick % 50 == 0 {
-                problems += &testbed.status(first)?["problems"].to_string();
+                problems += &finding_texts(&testbed.status(first)?, "problem").to_string();
             }
         }
         drop((readers, writer));

@@ -1,7 +1,5 @@
-//! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas and transactions. If the old
-//! release has them, the cluster also uses consumer groups, share groups and the schema registry. Otherwise the
-//! registry is switched on after `cluster upgrade`, node by node. If the old release supports backups, the cluster also
-//! has a tiered topic.
+//! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas, transactions,
+//! consumer groups, share groups, the schema registry and a tiered topic.
 //!
 //! ```text
 //! transactions begin ─► three nodes are replaced ─► the controller is rolled back and upgraded again
@@ -17,13 +15,12 @@ mod tiering;
 mod transactions;
 
 use std::path::Path;
-use std::process::Command;
 
-use super::finalise::{cli, restart};
 use super::{Clients, check_all_topics, explain, read_back, restore_leaders, roll, start_old};
-use crate::cluster::{Cluster, NODES, System};
+use crate::cli::Cli;
+use crate::cluster::{Cluster, NODES, System, index};
 use crate::load::connect;
-use crate::{Failure, Outcome, Setup, tools};
+use crate::{Failure, Outcome, Setup};
 use schemas::Schemas;
 use security::Security;
 use tiering::Tiering;
@@ -33,12 +30,12 @@ use transactions::OpenTransactions;
 struct Checks<'a> {
     clients: &'a Clients,
     security: Security<'a>,
-    schemas: Option<Schemas>,
-    tiering: Option<Tiering<'a>>,
+    schemas: Schemas,
+    tiering: Tiering<'a>,
     transactions: OpenTransactions<'a>,
 }
 
-impl<'a> Checks<'a> {
+impl Checks<'_> {
     async fn run(
         &mut self,
         cluster: &Cluster,
@@ -46,34 +43,9 @@ impl<'a> Checks<'a> {
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
         self.security.check(cluster, phase, outcome).await?;
-        if let Some(schemas) = &mut self.schemas {
-            schemas.check(&self.security, phase, outcome).await?;
-        }
-        if let Some(tiering) = &mut self.tiering {
-            Box::pin(tiering.check(phase, outcome)).await?;
-        }
+        self.schemas.check(&self.security, phase, outcome).await?;
+        Box::pin(self.tiering.check(phase, outcome)).await?;
         self.transactions.extend(phase, outcome).await
-    }
-
-    /// Switches the schema registry on in one more rolling restart, and checks it after each node.
-    async fn start_registry(
-        &mut self,
-        setup: &'a Setup,
-        cluster: &mut Cluster,
-        outcome: &mut Outcome,
-    ) -> Result<(), Failure> {
-        // The commands switch to the new binary, because the old binary has no `schema` command.
-        self.security.binary = setup.chronik();
-        self.schemas = Some(Schemas::configure(cluster)?);
-        for (count, id) in (1..).zip(NODES) {
-            self.schemas
-                .iter_mut()
-                .for_each(|schemas| schemas.serving = count);
-            let phase = format!("the registry on {count} of 3 nodes");
-            self.after_restart(setup, cluster, (id, setup.chronik()), &phase, outcome)
-                .await?;
-        }
-        Ok(())
     }
 
     /// Restarts a node with another binary, and checks that phase.
@@ -85,7 +57,10 @@ impl<'a> Checks<'a> {
         phase: &str,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
-        restart(setup, cluster, id, binary)?;
+        cluster.terminate(id)?;
+        cluster.nodes.launcher_mut(index(id)).binary(binary);
+        cluster.nodes.start(index(id))?;
+        cli(setup, cluster).wait_healthy(NODES.len())?;
         restore_leaders(cluster, &connect(&cluster.bootstrap()).await?).await?;
         self.clients.check_progress(phase, outcome).await?;
         self.run(cluster, phase, outcome).await
@@ -95,14 +70,8 @@ impl<'a> Checks<'a> {
 pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     let mut cluster = Cluster::of(setup, System::Chronik, "upgrade-secured")?;
     let security = Security::configure(setup, old, &mut cluster)?;
-    // The check for the schema registry also detects consumer groups and share groups, because the same release added
-    // all three.
-    let has_registry = tools::run(Command::new(old).args(["schema", "--help"])).is_ok();
-    let schemas = has_registry.then(|| Schemas::configure(&mut cluster));
-    let schemas = schemas.transpose()?;
-    let has_backup = tools::run(Command::new(old).args(["remote", "--help"])).is_ok();
-    let tiering = has_backup.then(|| Tiering::configure(setup, old, &mut cluster));
-    let tiering = tiering.transpose()?;
+    let schemas = Schemas::configure(&mut cluster)?;
+    let tiering = Tiering::configure(setup, old, &mut cluster)?;
     let (clients, mut topics) = start_old(&mut cluster, old).await?;
     let mut outcome = Outcome::default();
     let rolled = async {
@@ -115,13 +84,10 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
         };
         checks.security.add_application_user().await?;
         let start = |name, options| checks.security.start_application(setup, name, options);
-        let mut applications = vec![start("transactions", "--transactions")?];
-        if has_registry {
-            applications.push(start(
-                "groups",
-                "--group-protocol consumer --share-groups 1",
-            )?);
-        }
+        let applications = [
+            start("transactions", "--transactions")?,
+            start("groups", "--group-protocol consumer --share-groups 1")?,
+        ];
         for n in 0..=NODES.len() {
             roll(setup, &mut cluster, &clients, n, &mut topics, &mut outcome).await?;
             let phase = format!("{n} of 3 nodes upgraded");
@@ -135,20 +101,23 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
             checks
                 .after_restart(setup, &mut cluster, (id, binary), &phase, &mut outcome)
                 .await?;
+            if binary == old {
+                let refusal = cli(setup, &cluster).run_expecting_error("cluster upgrade")?;
+                let is_named = refusal.contains(&format!("held back by node {id}"));
+                outcome.check_target(
+                    "cluster upgrade with an old node",
+                    "is refused",
+                    refusal,
+                    is_named,
+                );
+            }
         }
         finalise(setup, &cluster, &mut outcome)?;
         let phase = "the level finalised";
         clients.check_progress(phase, &mut outcome).await?;
         checks.run(&cluster, phase, &mut outcome).await?;
-        if !has_registry {
-            checks
-                .start_registry(setup, &mut cluster, &mut outcome)
-                .await?;
-        }
         checks.transactions.end(&mut outcome).await?;
-        if let Some(tiering) = &checks.tiering {
-            Box::pin(tiering.restore(&mut outcome)).await?;
-        }
+        Box::pin(checks.tiering.restore(&mut outcome)).await?;
         for application in applications {
             application.finish(&mut outcome)?;
         }
@@ -160,7 +129,14 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
     Ok(outcome)
 }
 
-/// Runs `cluster upgrade`. The level need not rise, because the old release may already have the newest level.
+fn cli<'a>(setup: &'a Setup, cluster: &Cluster) -> Cli<'a> {
+    Cli {
+        binary: setup.chronik(),
+        bootstrap: cluster.bootstrap(),
+    }
+}
+
+/// Runs `cluster upgrade`.
 fn finalise(setup: &Setup, cluster: &Cluster, outcome: &mut Outcome) -> Result<(), Failure> {
     let raised = cli(setup, cluster).json("cluster upgrade")?;
     let before = &raised["level_before"];

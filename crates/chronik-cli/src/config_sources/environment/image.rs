@@ -101,10 +101,18 @@ mod tests {
     #[test]
     fn only_kafka_variables_have_escapes() {
         for (name, value, meant) in [
-            ("KAFKA_LISTENERS", "A\\://\\:1,\\\r\n  B://:2\n", "A://:1,B://:2"),
+            (
+                "KAFKA_LISTENERS",
+                "A\\://\\:1,\\\r\n  B://:2\n",
+                "A://:1,B://:2",
+            ),
             ("CHRONIK_LISTENERS", r"A\://\:1", r"A\://\:1"),
             ("KAFKA_SSL_KEY_PASSWORD", r"a\\b\=\u00f6", r"a\b=ö"),
-            ("KAFKA_SSL_KEYSTORE_KEY", "-----BEGIN\nMII\n", "-----BEGIN\nMII"),
+            (
+                "KAFKA_SSL_KEYSTORE_KEY",
+                "-----BEGIN\nMII\n",
+                "-----BEGIN\nMII",
+            ),
         ] {
             let rewritten = rewrite(vec![(name.into(), value.into())]);
             assert_eq!(rewritten, [(name.into(), meant.into())]);

@@ -67,12 +67,7 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
             cause: format!("The {}.", finding.cause),
             ..finding
         });
-    let findings: Value = insight
-        .findings
-        .iter()
-        .chain(&of_delivery)
-        .map(finding_json)
-        .collect();
+    let findings: Vec<_> = insight.findings.iter().chain(&of_delivery).collect();
     Ok(json!({
         "name": name,
         "state": group.state,
@@ -88,18 +83,4 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
         "delivery": share::delivery_json(delivery.as_ref()),
         "unavailable": unavailable.json(),
     }))
-}
-
-/// Renders a finding as JSON. The key `cause` duplicates `code`, for compatibility with earlier releases.
-fn finding_json(finding: &Finding) -> Value {
-    json!({
-        "cause": finding.code,
-        "text": finding.summary(),
-        "topic": finding.topics.first(),
-        "code": finding.code,
-        "severity": finding.severity,
-        "since_ms": finding.since_ms,
-        "remedy": finding.remedy,
-        "record": finding.record,
-    })
 }

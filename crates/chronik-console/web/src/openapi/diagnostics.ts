@@ -3,16 +3,12 @@
 import { about, array, boolean, choice, integer, map, nullable, number, object, string } from "../schema";
 import { maybeInteger, maybeString, nodes, unavailable } from "./common";
 
-const common = {
+export const finding = object({
   code: string,
   severity: choice("problem", "warning", "note"),
   since_ms: maybeInteger,
   remedy: string,
   record: about("A partition of the first topic, and an offset.", nullable(array(integer))),
-};
-
-export const finding = object({
-  ...common,
   subject: object({ type: string }, { name: string }),
   cause: string,
   clients: array(string),
@@ -20,8 +16,6 @@ export const finding = object({
   topics: array(string),
   node: about("The node that reports it; null if it follows from the responses of all.", maybeInteger),
 });
-
-export const groupFinding = object({ ...common, cause: about("The code.", string), text: string, topic: maybeString });
 
 const amount = object({ total: integer, per_second: number });
 

@@ -21,11 +21,16 @@ export function FindingBadge({ finding }: { finding: Finding }): JSX.Element {
   );
 }
 
-export function FindingRow({ finding, children }: { finding: Finding } & Children): JSX.Element {
-  const { severity, cause, clients, count, remedy, since_ms: since } = finding;
-  const { type, name = "" } = finding.subject;
+/** The cause, with its count and its clients. */
+export function summary({ cause, clients, count }: Finding): string {
   const more = clients.length > CLIENTS_SHOWN ? ` and ${clients.length - CLIENTS_SHOWN} more` : "";
   const from = clients.length > 0 ? `, from ${clients.slice(0, CLIENTS_SHOWN).join(", ")}${more}` : "";
+  return `${cause}${(count ?? 0) > 1 ? ` (${count} times)` : ""}${from}`;
+}
+
+export function FindingRow({ finding, children }: { finding: Finding } & Children): JSX.Element {
+  const { severity, remedy, since_ms: since } = finding;
+  const { type, name = "" } = finding.subject;
   // The status's own findings have their advice in the cause.
   const note = finding.node !== null && (
     <>
@@ -39,7 +44,7 @@ export function FindingRow({ finding, children }: { finding: Finding } & Childre
       {type === "topic" && finding.code !== "topic_missing" && <a href={topicHref(name, "clients")}>See its clients</a>}
     </>
   );
-  const title = <Message text={`${cause}${(count ?? 0) > 1 ? ` (${count} times)` : ""}${from}`} />;
+  const title = <Message text={summary(finding)} />;
   return (
     <Cause
       tone={TONES[severity]}

@@ -36,16 +36,8 @@ impl World {
 }
 
 #[test]
-fn below_level_3_no_acl_is_written() {
-    let mut world = World::at_level(ChronikVersion::Operations);
-    let refusal = world.create_acls(vec![read("a")]).unwrap_err().to_string();
-    assert!(refusal.contains("chronik cluster upgrade"), "{refusal}");
-    assert!(world.image.acls().is_empty());
-}
-
-#[test]
 fn an_invalid_acl_fails_alone_and_a_repeated_one_is_written_once() {
-    let mut world = World::at_level(ChronikVersion::Security);
+    let mut world = World::at_level(ChronikVersion::Baseline);
     let no_type = Acl {
         principal: "alice".to_owned(),
         ..read("a")
@@ -70,7 +62,7 @@ fn an_invalid_acl_fails_alone_and_a_repeated_one_is_written_once() {
 
 #[test]
 fn the_limits_refuse_new_acls_and_a_deletion_of_too_many_deletes_none() {
-    let mut world = World::at_level(ChronikVersion::Security);
+    let mut world = World::at_level(ChronikVersion::Baseline);
     let acls = (1..Acls::COUNT_MAX).map(|n| read(&n.to_string()));
     world.image.acls = Arc::new(acls.collect());
     let mut records = Vec::new();
@@ -92,7 +84,7 @@ fn the_limits_refuse_new_acls_and_a_deletion_of_too_many_deletes_none() {
 /// The stored samples must stay readable in later releases.
 #[test]
 fn stored_samples_of_acls_are_read() {
-    let mut world = World::at_level(ChronikVersion::Security);
+    let mut world = World::at_level(ChronikVersion::Baseline);
     let acls = vec![
         read("a"),
         on_topic(Permission::Deny, AclOperation::All, "b-"),

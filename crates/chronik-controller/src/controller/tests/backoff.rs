@@ -8,11 +8,12 @@ use super::*;
 use crate::group_config::{BACKOFF, BACKOFF_MAX, BACKOFF_MODE, SHARE_ORDER};
 
 #[test]
-fn a_backoff_needs_level_17_and_stays_within_the_brokers_limit() {
-    let set = |level, name, value| {
+fn a_backoff_stays_within_the_brokers_limit_and_an_order_is_known() {
+    let set = |name, value| {
+        let group = ConfigResource::Group("g".to_owned());
         alter_resource(
-            &mut at_level(level),
-            ConfigResource::Group("g".to_owned()),
+            &mut at_level(ChronikVersion::Baseline),
+            group,
             false,
             &[(name, Some(value))],
         )
@@ -21,37 +22,9 @@ fn a_backoff_needs_level_17_and_stays_within_the_brokers_limit() {
         (BACKOFF_MODE, "fixed", "on"),
         (BACKOFF, "60000", "60001"),
         (BACKOFF_MAX, "60000", "60001"),
+        (SHARE_ORDER, "key", "true"),
     ] {
-        assert_eq!(
-            set(ChronikVersion::DiskFaults, name, valid),
-            Err(ErrorCode::UnsupportedVersion)
-        );
-        assert_eq!(set(ChronikVersion::Safeguards, name, valid), Ok(()));
-        assert_eq!(
-            set(ChronikVersion::Safeguards, name, invalid),
-            Err(ErrorCode::InvalidConfig)
-        );
+        assert_eq!(set(name, valid), Ok(()));
+        assert_eq!(set(name, invalid), Err(ErrorCode::InvalidConfig));
     }
-}
-
-#[test]
-fn key_order_needs_level_27() {
-    let set = |level, value| {
-        let group = ConfigResource::Group("g".to_owned());
-        alter_resource(
-            &mut at_level(level),
-            group,
-            false,
-            &[(SHARE_ORDER, Some(value))],
-        )
-    };
-    assert_eq!(
-        set(ChronikVersion::HealthReports, "key"),
-        Err(ErrorCode::UnsupportedVersion)
-    );
-    assert_eq!(set(ChronikVersion::KeyOrder, "key"), Ok(()));
-    assert_eq!(
-        set(ChronikVersion::KeyOrder, "true"),
-        Err(ErrorCode::InvalidConfig)
-    );
 }

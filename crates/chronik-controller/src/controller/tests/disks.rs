@@ -1,7 +1,7 @@
 //! Disk faults, and elections by log ends.
 
 use chronik_types::codec::{Reader, Writer};
-use chronik_types::{AsideCause, ChronikVersion, DiskFault, Holdup, Holdups, Offset};
+use chronik_types::{AsideCause, DiskFault, Holdup, Holdups, Offset};
 
 use super::*;
 use crate::{AlterPartitionReassignments, ChosenLeader, LogEnd, LogTail, PartitionReassignment};
@@ -147,10 +147,6 @@ fn the_stored_record_of_a_disk_fault_is_read_and_needs_level_16() {
     let mut w = Writer::default();
     record.write(&mut w);
     assert_eq!(w.bytes, stored);
-    let mut world = World::at_level(ChronikVersion::Tables);
-    world.start(1);
-    world.status(1, SLOW);
-    assert_eq!(world.image.disk_faults().count(), 0);
 }
 
 const ASIDE: WantedStatus = WantedStatus::Aside(Some(AsideCause::FailedLinks));
@@ -192,10 +188,6 @@ fn the_stored_record_of_a_broker_that_steps_aside_is_read_and_needs_level_20() {
     let mut w = Writer::default();
     record.write(&mut w);
     assert_eq!(w.bytes, stored);
-    let mut world = World::at_level(ChronikVersion::SingleSignOn);
-    world.start(1);
-    world.status(1, ASIDE);
-    assert!(world.image.broker(node(1)).unwrap().is_healthy());
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn supported(metadata_max: i16) -> Vec<SupportedFeature> {
     vec![
         feature("kraft.version", 0, 1),
         feature("metadata.version", 7, metadata_max),
-        feature("chronik.version", 1, 4),
+        feature("chronik.version", 1, 28),
         feature("transaction.version", 0, 2),
     ]
 }
@@ -139,30 +139,15 @@ fn feature_levels_rise_and_fall_as_in_kafka() {
 }
 
 #[test]
-fn transaction_version_depends_on_level_4_of_chronik_version() {
-    let up = Some(UpgradeType::Upgrade);
-    let down = Some(UpgradeType::SafeDowngrade);
+fn a_registration_raises_older_metadata_to_the_baseline_and_no_further() {
     let mut world = with_a_broker_up_to(30);
-    let transactions = ("transaction.version", 2, up);
-    let refusal = world.image.check_level(crate::Capability::Transactions);
-    let out = [
-        refusal.unwrap_err().to_string(),
-        update(&mut world, &[("chronik.version", 3, up), transactions]),
-        update(&mut world, &[transactions, ("chronik.version", 4, up)]),
-        format!("{:?}", world.image.transaction_version()),
-        update(&mut world, &[("transaction.version", 0, down)]),
-        format!("{:?}", world.image.transaction_version()),
-        update(&mut world, &[transactions]),
-    ];
-    check(
-        &out.join("\n"),
-        expect![[r#"
-        UNSUPPORTED_VERSION: Transactions need level 4 of chronik.version. Upgrade all nodes, then run `chronik cluster upgrade`.
-        INVALID_UPDATE_VERSION: Invalid update version 2 for feature transaction.version. It depends on chronik.version level 4. Upgrade all nodes, then run `chronik cluster upgrade`.
-        chronik.version=4 transaction.version=2
-        V2
-        chronik.version=4
-        V1
-        chronik.version=4 transaction.version=2"#]],
+    let old = update(
+        &mut world,
+        &[("chronik.version", 4, Some(UpgradeType::Upgrade))],
     );
+    assert_eq!(old, "chronik.version=4");
+    let mut features = supported(30);
+    features[2].min = 27;
+    assert_eq!(register(&mut world, 2, features), "registered");
+    assert_eq!(world.image.feature("chronik.version"), Some(27));
 }

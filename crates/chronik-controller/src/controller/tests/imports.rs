@@ -55,10 +55,8 @@ pub(super) fn alter_resource(
 }
 
 #[test]
-fn an_import_needs_level_10_and_a_new_ordinary_topic() {
-    let refused = at_level(ChronikVersion::ShareState).create(vec![importing("new")]);
-    assert!(refused.contains("level 10"), "{refused}");
-    let world = &mut at_level(ChronikVersion::Import);
+fn an_import_needs_a_new_ordinary_topic() {
+    let world = &mut at_level(ChronikVersion::Baseline);
     let internal = world.create(vec![importing("__consumer_offsets")]);
     assert!(internal.contains("cannot be imported"), "{internal}");
     let existing = alter(world, "t", false, &[(SOURCE, Some("c/t"))]);
@@ -67,7 +65,7 @@ fn an_import_needs_level_10_and_a_new_ordinary_topic() {
 
 #[test]
 fn only_a_promotion_ends_an_import_and_it_cannot_be_undone() {
-    let world = &mut at_level(ChronikVersion::Import);
+    let world = &mut at_level(ChronikVersion::Baseline);
     world.create(vec![importing("new")]);
     let name = TopicName::new("new").unwrap();
     let refused = Err(ErrorCode::PolicyViolation);

@@ -453,7 +453,7 @@ fn a_restart_is_blocked_by_the_quorum_and_by_min_isr() {
 /// The stored samples of level 2 must stay readable in later releases.
 #[test]
 fn stored_samples_of_level_2_are_read() {
-    let mut world = World::at_level(ChronikVersion::Operations);
+    let mut world = World::at_level(ChronikVersion::Baseline);
     (1..=4).for_each(|id| world.start(id));
     world.controller.set_voters((1..=3).map(node));
     world.manual("a", &[4]);

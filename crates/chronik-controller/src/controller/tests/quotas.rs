@@ -167,11 +167,8 @@ fn a_filter_selects_by_name_default_or_type() {
 }
 
 #[test]
-fn nothing_is_stored_below_level_3_for_a_duplicate_for_a_dry_run_or_beyond_the_limit() {
+fn nothing_is_stored_for_a_duplicate_for_a_dry_run_or_beyond_the_limit() {
     let one = |name: &str| vec![produce_rate(&format!("user={name}"), Some(1.0))];
-    let mut old = World::at_level(chronik_types::ChronikVersion::Operations);
-    assert!(old.alter_quotas(one("a"), false)[0].contains("chronik cluster upgrade"));
-    assert!(old.image.client_quotas().is_empty());
 
     let mut world = World::at_newest_level();
     let twice = [one("a"), one("a")].concat();
@@ -210,7 +207,7 @@ fn stored_samples_of_client_quotas_are_read() {
         entries: entries.map(Result::unwrap).into(),
         validate_only: false,
     });
-    let mut world = World::at_level(chronik_types::ChronikVersion::Security);
+    let mut world = World::at_level(chronik_types::ChronikVersion::Baseline);
     world.submit(request.clone());
     let stored = |kind: &str| {
         let folder = env!("CARGO_MANIFEST_DIR");

@@ -69,7 +69,6 @@ fn a_recovery_skips_epochs_and_names_the_partitions_without_a_surviving_in_sync_
         [None, Some(true)]
     );
     assert_eq!(image.next_producer_id().get(), 1_000_000_000);
-    assert!(plan.raises_level && image.has_level(chronik_types::ChronikVersion::Operations));
     assert!(image.recoveries().eq([&mark]));
     assert_eq!(MetadataImage::decode(&image.encode()).as_ref(), Ok(image));
 }

@@ -25,25 +25,8 @@ fn set(world: &mut World, topic: &str, name: &str, value: &str) -> Result<(), Er
 }
 
 #[test]
-fn below_level_8_the_registry_gets_no_topic_and_no_topic_is_validated() {
-    for (level, expected) in [
-        (ChronikVersion::Groups, Err(ErrorCode::UnsupportedVersion)),
-        (ChronikVersion::Registry, Ok(())),
-    ] {
-        let world = &mut at_level(level);
-        assert_eq!(set(world, TOPIC, OWNED, "true"), expected);
-        assert_eq!(set(world, "t", VALUE_VALIDATION, "true"), expected);
-        let created = world.create(vec![CreatableTopic {
-            configs: vec![(VALUE_VALIDATION.to_owned(), Some("true".to_owned()))],
-            ..topic("new", 1, 1)
-        }]);
-        assert_eq!(created.contains("level 8"), expected.is_err(), "{created}");
-    }
-}
-
-#[test]
 fn a_configuration_that_would_validate_nothing_is_refused() {
-    let world = &mut at_level(ChronikVersion::Registry);
+    let world = &mut at_level(ChronikVersion::Baseline);
     let invalid = Err(ErrorCode::InvalidConfig);
     assert_eq!(set(world, "t", KEY_STRATEGY, "my.Strategy"), invalid);
     assert_eq!(set(world, "t", PAYLOAD_VALIDATION, "true"), invalid);
@@ -54,7 +37,7 @@ fn a_configuration_that_would_validate_nothing_is_refused() {
 
 #[test]
 fn the_first_ownership_outlasts_the_topic_and_a_snapshot() {
-    let world = &mut at_level(ChronikVersion::Registry);
+    let world = &mut at_level(ChronikVersion::Baseline);
     let min_isr = "min.insync.replicas";
     assert_eq!(set(world, TOPIC, min_isr, "1"), Ok(()));
     assert!(!world.image.has_had_registry_topic());

@@ -5,7 +5,7 @@ use chronik_types::ChronikVersion;
 use super::imports::alter;
 use super::registry::at_level;
 use super::*;
-use crate::table::{APPEND, INTERVAL, MODE, RESUME, Takeover};
+use crate::table::{APPEND, MODE, RESUME, Takeover};
 
 const ON: (&str, Option<&str>) = (MODE, Some(APPEND));
 
@@ -19,19 +19,8 @@ fn with_store(level: ChronikVersion) -> World {
 }
 
 #[test]
-fn every_setting_of_a_table_needs_level_15() {
-    let world = &mut with_store(ChronikVersion::CutOver);
-    for setting in [ON, (INTERVAL, Some("1000"))] {
-        assert_eq!(
-            alter(world, "t", false, &[setting]),
-            Err(ErrorCode::UnsupportedVersion)
-        );
-    }
-}
-
-#[test]
 fn a_stored_value_of_resume_names_the_former_topic() {
-    let world = &mut with_store(ChronikVersion::Tables);
+    let world = &mut with_store(ChronikVersion::Baseline);
     let id = "AAAAAAAAAAAAAAAAAAAABw";
     for value in [id, "AAAAAAAAAAAAAAAAAAAABw;from-beginning"] {
         assert_eq!(

@@ -22,17 +22,10 @@ fn with_store(level: ChronikVersion) -> World {
 }
 
 #[test]
-fn tiering_needs_a_store_level_13_and_a_local_retention_within_the_total() {
-    let without = &mut at_level(ChronikVersion::Tiering);
+fn tiering_needs_a_store_and_a_local_retention_within_the_total() {
+    let without = &mut at_level(ChronikVersion::Baseline);
     assert_eq!(alter(without, "t", false, &[ON]), INVALID);
-    let earlier = alter(
-        &mut with_store(ChronikVersion::BackupSweep),
-        "t",
-        false,
-        &[ON],
-    );
-    assert_eq!(earlier, Err(ErrorCode::UnsupportedVersion));
-    let world = &mut with_store(ChronikVersion::Tiering);
+    let world = &mut with_store(ChronikVersion::Baseline);
     let local = |ms| ("local.retention.ms", Some(ms));
     assert_eq!(alter(world, "t", false, &[local("101")]), Ok(()));
     assert_eq!(alter(world, "t", false, &[ON]), INVALID);
@@ -41,7 +34,7 @@ fn tiering_needs_a_store_level_13_and_a_local_retention_within_the_total() {
 
 #[test]
 fn a_topic_keeps_its_store_until_its_remote_records_are_given_up() {
-    let world = &mut with_store(ChronikVersion::Tiering);
+    let world = &mut with_store(ChronikVersion::Baseline);
     let name = TopicName::new("t").unwrap();
     assert_eq!(alter(world, "t", false, &[ON, (STORE, Some(ID))]), INVALID);
     assert_eq!(alter(world, "t", false, &[ON]), Ok(()));

@@ -157,7 +157,11 @@ mod tests {
             ("*x*", "/a/b/c", false),
             ("/aa*a", "/aa", false),
         ] {
-            assert_eq!(matches_pattern(pattern, text), expected, "{pattern} on {text}");
+            assert_eq!(
+                matches_pattern(pattern, text),
+                expected,
+                "{pattern} on {text}"
+            );
         }
     }
 }

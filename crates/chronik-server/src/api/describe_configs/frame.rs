@@ -14,8 +14,8 @@ use bytes::{BufMut, Bytes};
 use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResponse, DescribeConfigsResult,
 };
-use chronik_protocol::{EncodeError, Encoder, Message, Rope};
 use chronik_protocol::put_unsigned_varint;
+use chronik_protocol::{EncodeError, Encoder, Message, Rope};
 
 /// The memory overhead of a resource besides its encoded bytes: two chunks and an error code.
 const RESOURCE_BYTES: usize = 256;

@@ -11,7 +11,6 @@
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{OffsetCommit, Reply};
 use chronik_log::TransactionalWrite;
@@ -101,8 +100,6 @@ async fn commit(
     topics: Vec<OffsetCommitRequestTopic>,
 ) -> Result<Reply, ErrorCode> {
     let node = &context.node;
-    let level = node.wait_for_level(Capability::Transactions).await;
-    level.map_err(|error| error.code)?;
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_log::{TransactionalWrite, VerificationGuard};
 use chronik_protocol::BatchHeader;
@@ -58,7 +57,6 @@ pub(super) async fn verify(
     batches: Vec<Batch<'_>>,
 ) -> Verified {
     let node = &context.node;
-    let level = node.wait_for_level(Capability::Transactions).await;
     let mut verified = Verified::new();
     let mut producer = None;
     let mut places = Vec::new();
@@ -67,10 +65,10 @@ pub(super) async fn verify(
         let Some(write) = write_of(data, context.version) else {
             continue;
         };
-        let begun = match &level {
-            Err(error) => Err(refusal(error.code, error.message.clone())),
-            Ok(()) if *producer.get_or_insert(write) != write => Err(two_producers()),
-            Ok(()) => begin(context, topic, PartitionId::new(data.index), write),
+        let begun = if *producer.get_or_insert(write) == write {
+            begin(context, topic, PartitionId::new(data.index), write)
+        } else {
+            Err(two_producers())
         };
         match begun {
             Ok(None) => {}

@@ -1,7 +1,7 @@
 //! The code that the three ACL APIs share: their preconditions, and the decoding of Kafka's codes in filters.
 
 use chronik_controller::acl::{AclFilter, AclOperation, PatternFilter, Permission, ResourceType};
-use chronik_controller::{ApiError, Capability, TypedRequest};
+use chronik_controller::{ApiError, TypedRequest};
 use chronik_protocol::generated::delete_acls_request::DeleteAclsFilter;
 use chronik_types::ErrorCode;
 
@@ -24,7 +24,6 @@ pub(super) async fn submit<R: TypedRequest>(
     request: R,
 ) -> Result<R::Response, ApiError> {
     check_authorizer(context)?;
-    context.node.wait_for_level(Capability::Acls).await?;
     context.submit(request, TIMEOUT_MS).await
 }
 

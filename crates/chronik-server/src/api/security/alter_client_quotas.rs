@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
-use chronik_controller::{ApiError, Capability, ItemResult, QuotaAlteration};
+use chronik_controller::{ApiError, ItemResult, QuotaAlteration};
 use chronik_protocol::generated::alter_client_quotas_request::{
     AlterClientQuotasRequest, EntryData,
 };
@@ -78,7 +78,6 @@ async fn decide(
     if entries.is_empty() {
         return Ok(Vec::new());
     }
-    context.node.wait_for_level(Capability::Quotas).await?;
     let request = chronik_controller::AlterClientQuotas {
         entries,
         validate_only,

@@ -10,8 +10,8 @@ use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
-    AlterScramCredentials, ApiError, Capability, ItemResult, MAX_RECORDS_PER_USER_REQUEST,
-    ScramAlteration, ScramMechanism,
+    AlterScramCredentials, ApiError, ItemResult, MAX_RECORDS_PER_USER_REQUEST, ScramAlteration,
+    ScramMechanism,
 };
 use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
@@ -79,7 +79,6 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         let text = "A stored key or a server key does not have the length of its mechanism's hash.";
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, text));
     }
-    context.node.wait_for_level(Capability::Credentials).await?;
     let deletions = request.deletions.iter().map(|deletion| ScramAlteration {
         user: deletion.name.to_string(),
         mechanism: ScramMechanism::from_code(deletion.mechanism),

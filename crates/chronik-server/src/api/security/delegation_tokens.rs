@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
-use chronik_controller::{AlterToken, Capability, DelegationToken, TokenChange};
+use chronik_controller::{AlterToken, DelegationToken, TokenChange};
 use chronik_protocol::generated::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
@@ -298,7 +298,6 @@ async fn submit(
     change: TokenChange,
 ) -> Result<Timestamp, ErrorCode> {
     let submitted = async {
-        context.node.wait_for_level(Capability::Credentials).await?;
         let request = AlterToken { now, change };
         context.submit(request, TIMEOUT_MS).await?
     };

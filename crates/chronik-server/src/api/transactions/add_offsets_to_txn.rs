@@ -37,7 +37,7 @@ impl Handler for AddOffsetsToTxn {
 async fn add(context: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     let node = &context.node;
     let id = &request.transactional_id;
-    admit(context, id).await?;
+    admit(context, id)?;
     context.authorize_group(&request.group_id)?;
     // Create `__consumer_offsets` if it is missing. FindCoordinator normally creates it, but clients look up the
     // group's coordinator only after this request.

@@ -9,7 +9,6 @@
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_protocol::generated::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -47,14 +46,14 @@ impl Handler for AddPartitionsToTxn {
                 verify_only: false,
                 topics: request.v3_and_below_topics,
             };
-            let codes = match admit(&context, &transaction.transactional_id).await {
+            let codes = match admit(&context, &transaction.transactional_id) {
                 Ok(()) => add(&context, &transaction).await,
                 Err(code) => vec![code; partition_count(&transaction.topics)],
             };
             response.results_by_topic_v3_and_below = results(&context, transaction.topics, codes);
             return response.into();
         }
-        if let Err(code) = admit_broker(&context).await {
+        if let Err(code) = admit_broker(&context) {
             response.error_code = code.code();
             return response.into();
         }
@@ -71,10 +70,9 @@ impl Handler for AddPartitionsToTxn {
     }
 }
 
-async fn admit_broker(context: &Context) -> Result<(), ErrorCode> {
+fn admit_broker(context: &Context) -> Result<(), ErrorCode> {
     context.authorize(AclOperation::ClusterAction, Resource::CLUSTER)?;
-    let level = context.node.wait_for_level(Capability::Transactions).await;
-    level.map_err(|error| error.code)
+    Ok(())
 }
 
 /// Adds or verifies the partitions of one transaction. Returns a code for each, in the request's order.

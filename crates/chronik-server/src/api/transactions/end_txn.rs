@@ -30,7 +30,7 @@ impl Handler for EndTxn {
                 _ => TransactionVersion::V2,
             },
         };
-        let admitted = admit(&context, &request.transactional_id).await;
+        let admitted = admit(&context, &request.transactional_id);
         let repeatable = Repeatable::new(
             &context,
             Sender::EndTxn(request.producer_id, request.producer_epoch),

@@ -6,7 +6,6 @@
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::Capability;
 use chronik_controller::acl::AclOperation;
 use chronik_coordinator::transaction::{Operation, TransactionState};
 use chronik_protocol::generated::import_transactions_request::ImportedTransaction;
@@ -36,11 +35,6 @@ impl Handler for ImportTransactions {
 
     async fn handle(context: Context, request: Request) -> Handled<Response> {
         let mut response = Response::default();
-        if let Err(error) = context.node.wait_for_level(Capability::CutOver).await {
-            response.error_code = error.code.code();
-            response.error_message = message(error.message);
-            return response.into();
-        }
         for chunk in request.transactions.chunks(IDS_AT_ONCE) {
             let imports: Vec<_> = chunk
                 .iter()

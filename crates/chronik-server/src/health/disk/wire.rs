@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_replication::health::DiskLatency;
-use chronik_types::ChronikVersion;
 
 use crate::broker::Broker;
 use crate::broker::message_format::MessageFormat;
@@ -24,8 +23,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// Requests the peers' disk latencies. Peers that respond too late or have no measurement are left out.
 pub(super) async fn fetch_peer_latencies(node: &Broker) -> Vec<DiskLatency> {
     let image = node.image();
-    let peers = super::peers(node, &image)
-        .filter(|peer| image.node_supports(*peer, ChronikVersion::DiskFaults));
+    let peers = super::peers(node, &image);
     let requests = peers.map(|peer| (peer, FORMAT.encode(|_| {}))).collect();
     let responses = node
         .peers

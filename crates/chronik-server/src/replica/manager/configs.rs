@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use chronik_controller::{MetadataImage, TopicImage};
 use chronik_settings::broker::BrokerSettings;
 use chronik_settings::topic::log_config;
-use chronik_types::{ChronikVersion, Durability};
+use chronik_types::Durability;
 use tokio::task::coop::consume_budget;
 
 use super::ReplicaManager;
@@ -31,9 +31,8 @@ impl ReplicaManager {
         let config = &*self.config;
         let replication = &self.replication;
         let rates = BrokerSettings { image, config }.replication_rates();
-        let may_grant = image.has_level(ChronikVersion::Operations);
         let now = replication.clock.now();
-        replication.throttles.configure(now, rates, may_grant);
+        replication.throttles.configure(now, rates);
     }
 
     /// Applies a topic's configuration, with the broker's defaults, to the topic's partitions.

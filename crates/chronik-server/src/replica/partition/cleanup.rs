@@ -157,9 +157,6 @@ impl Partition {
 
     /// Returns the compaction state that this follower reports to its leader.
     pub(in crate::replica) fn cleanup_report(&self) -> CleanupReport {
-        if !self.replication.coordinates_cleanup() {
-            return CleanupReport::default();
-        }
         let offsets = self.log.cleanup_offsets();
         CleanupReport {
             cleaned: offsets.cleaned,
@@ -173,28 +170,18 @@ impl Partition {
         &self,
         follower: NodeId,
     ) -> Result<Option<CleanupNotice>, PartitionError> {
-        if !self.replication.coordinates_cleanup() {
-            return Ok(None);
-        }
         let mut state = self.lock();
         Ok(state.leader()?.cleanup_notice(follower, self.compacted()))
     }
 
     /// On the leader: returns the offset up to which a follower must have compacted to join the ISR.
     pub(super) fn removal_offset_to_join(&self) -> Offset {
-        if self.replication.coordinates_cleanup() {
-            self.compacted().removal
-        } else {
-            Offset::ZERO
-        }
+        self.compacted().removal
     }
 
     /// Called periodically. A leader raises the removal offset, and a follower reports its compaction progress if that
     /// has changed.
     pub(crate) fn review_cleanup(&self, absences: Absences<'_>) {
-        if !self.replication.coordinates_cleanup() {
-            return;
-        }
         let mut state = self.lock();
         let report = self.cleanup_report();
         let has_changed = std::mem::replace(&mut state.cleanup.reported, report) != report;
@@ -228,9 +215,6 @@ impl Partition {
 
     /// On the follower: returns the rebuild step, if any, that must run before the records of a response are appended.
     pub(super) fn step_before_append(&self, notice: &CleanupNotice) -> Option<RebuildStep> {
-        // A cleanup notice shows that the cluster supports coordinated cleanup. Enable it now, because this node's
-        // metadata may lag behind the leader's.
-        self.replication.enable_cleanup();
         let offsets = self.log.offsets();
         match notice.step(self.compacted(), offsets.log_start..offsets.log_end) {
             CleanupStep::Continue => {
@@ -250,7 +234,7 @@ impl Partition {
     /// Whether `to` is below the cleaned offset. Truncating to `to` could then remove the newest record of a key whose
     /// older records were already removed by compaction.
     pub(super) fn is_compacted_beyond(&self, to: Offset) -> bool {
-        self.replication.coordinates_cleanup() && to < self.compacted().cleaned
+        to < self.compacted().cleaned
     }
 
     /// Starts a rebuild step in its own task. The follower fetches again when the step has ended.

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,20 +85,16 @@ pub(crate) struct Fetchers {
 }
 
 /// The memory for records in flight. The memory is divided equally among this node's connections to leaders.
-#[derive(Default)]
 struct Windows {
-    memory_budget: OnceLock<usize>,
+    memory_budget: usize,
     leaders: AtomicUsize,
 }
 
 impl Windows {
-    /// Returns the window of one connection in bytes, or `None` below feature level 24.
-    fn of_connection(&self) -> Option<u32> {
-        let bytes = Window::bytes_max(
-            *self.memory_budget.get()?,
-            self.leaders.load(Ordering::Relaxed),
-        );
-        Some(u32::try_from(bytes).unwrap_or(u32::MAX))
+    /// Returns the window of one connection in bytes.
+    fn of_connection(&self) -> u32 {
+        let bytes = Window::bytes_max(self.memory_budget, self.leaders.load(Ordering::Relaxed));
+        u32::try_from(bytes).unwrap_or(u32::MAX)
     }
 }
 
@@ -108,18 +104,16 @@ struct Running {
 }
 
 impl Fetchers {
-    pub(crate) fn new(env: Env, peers: Arc<Peers>) -> Self {
+    pub(crate) fn new(env: Env, peers: Arc<Peers>, memory_budget: usize) -> Self {
         Self {
             env,
             peers,
-            windows: Arc::default(),
+            windows: Arc::new(Windows {
+                memory_budget,
+                leaders: AtomicUsize::new(0),
+            }),
             running: Mutex::new(Some(BTreeMap::new())),
         }
-    }
-
-    /// Makes each fetcher send a flow-control window and keep several requests parked at its leader from now on.
-    pub(crate) fn enable_windows(&self, memory_budget: impl FnOnce() -> usize) {
-        self.windows.memory_budget.get_or_init(memory_budget);
     }
 
     /// Returns the source for `leader`, and starts its fetcher on first use.
@@ -251,13 +245,8 @@ impl Fetcher {
         let clock = &self.env.clock;
         loop {
             let window = self.windows.of_connection();
-            let parked_max = if window.is_some() { PARKED_MAX } else { 1 };
-            let parked_min = if window.is_some() && session.has_response {
-                PARKED_MIN
-            } else {
-                1
-            };
-            let can_send = session.in_flight.len() < parked_max + UNPARKED_MAX;
+            let parked_min = if session.has_response { PARKED_MIN } else { 1 };
+            let can_send = session.in_flight.len() < PARKED_MAX + UNPARKED_MAX;
             if can_send {
                 session.changed.extend(self.source.dirty.take());
                 let now = clock.now();
@@ -276,14 +265,14 @@ impl Fetcher {
                     // Compute the time of the next grant first, and the current grant second. In the reverse order, the
                     // current grant could be withheld with no timer set to send a grant later.
                     session.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
-                    request.grant = share.grant(now);
+                    request.grant = Some(share.grant(now));
                     if session.is_journal_low_on_space() {
-                        request.grant = request.grant.map(|_| Grant::NOTHING);
+                        request.grant = Some(Grant::NOTHING);
                         session.grant_at = Some(now + JOURNAL_POLL);
                     }
-                    request.window = window.map(|bytes| Window {
+                    request.window = Some(Window {
                         received: session.backlog.confirmable(session.received),
-                        bytes,
+                        bytes: window,
                     });
                     session.at_last_request = session.received;
                     session.needs_request = false;
@@ -444,17 +433,14 @@ impl Session {
         self.has_response = true;
         // A response without records uses up a parked request, so send a new request to replace it. No replacement is
         // needed if the leader responded only because too many requests were parked.
-        let has_window = fetcher.windows.memory_budget.get().is_some();
-        self.needs_request |= has_window
-            && parts.iter().all(|part| part.records.is_empty())
-            && self.in_flight.len() < PARKED_MAX;
+        self.needs_request |=
+            parts.iter().all(|part| part.records.is_empty()) && self.in_flight.len() < PARKED_MAX;
         let position = self.received;
         self.received += parts
             .iter()
             .map(|part| part.records.len() as u64)
             .sum::<u64>();
-        self.needs_request |=
-            has_window && self.received - self.at_last_request >= UNCONFIRMED_BYTES_MAX;
+        self.needs_request |= self.received - self.at_last_request >= UNCONFIRMED_BYTES_MAX;
         let Some(any_log) = self
             .streams
             .values()
@@ -464,15 +450,14 @@ impl Session {
             return Ok(());
         };
         let parts = parts.into_iter().map(|part| {
-            // Only a `quorum-fsync` log syncs its appends, and without a window nothing would limit the waiting
-            // records.
+            // Only a `quorum-fsync` log syncs its appends.
             let stream = self
                 .by_index
                 .get(&part.index)
                 .and_then(|key| self.streams.get(key));
             let is_synced =
                 |stream: &Stream| stream.partition.log.durability() == Durability::QuorumFsync;
-            let must_wait = has_window && is_backlog(&part) && stream.is_some_and(is_synced);
+            let must_wait = is_backlog(&part) && stream.is_some_and(is_synced);
             (part, must_wait)
         });
         let admit = |bytes| async move { any_log.admit_backlog(bytes).await };
@@ -504,8 +489,7 @@ impl Session {
             share.spend(now, throttles, part.records.len());
             stream.partition.count_backlog(part.records.len(), now);
         }
-        let awaits_sync = fetcher.windows.memory_budget.get().is_some()
-            && !part.records.is_empty()
+        let awaits_sync = !part.records.is_empty()
             && stream.partition.log.durability() == Durability::QuorumFsync;
         let after = stream
             .partition

@@ -97,14 +97,11 @@ impl ThrottleSet {
 #[derive(Debug, Default)]
 pub(crate) struct Throttles {
     limiters: Mutex<[RateLimiter; 4]>,
-    /// Whether the cluster's feature level lets a follower send a [`Grant`].
-    may_grant: AtomicBool,
     has_default_move_rate: AtomicBool,
 }
 
 impl Throttles {
-    pub(crate) fn configure(&self, now: Instant, rates: ReplicationRates, may_grant: bool) {
-        self.may_grant.store(may_grant, Ordering::Relaxed);
+    pub(crate) fn configure(&self, now: Instant, rates: ReplicationRates) {
         self.has_default_move_rate
             .store(rates.is_default_for_moves, Ordering::Relaxed);
         let mut limiters = self.limiters.lock();
@@ -181,12 +178,11 @@ impl ThrottleShare {
     }
 
     /// Returns the grant: the throttled bytes that this follower lets its leader send now.
-    pub(crate) fn grant(&self, now: Instant) -> Option<Grant> {
-        let may_grant = self.throttles.may_grant.load(Ordering::Relaxed);
-        may_grant.then(|| Grant {
+    pub(crate) fn grant(&self, now: Instant) -> Grant {
+        Grant {
             follower_bytes: self.own_allowance(now, Throttle::Follower),
             move_bytes: self.own_allowance(now, Throttle::MoveIn),
-        })
+        }
     }
 
     fn own_allowance(&self, now: Instant, throttle: Throttle) -> u32 {

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use chronik_client::{Client, Connection, IfMissing, NewTopic};
 use chronik_protocol::Codec;
+use chronik_testkit::finding_texts;
 use serde_json::Value;
 
 use super::{Cluster, DEADLINE};
@@ -176,7 +177,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     let mut roles: Vec<_> = roles.collect();
     roles.sort_unstable();
     assert_eq!(roles, ["controller", "voter", "voter"], "{reported:#}");
-    let notes = reported["notes"].to_string();
+    let notes = finding_texts(&reported, "note").to_string();
     let is_named = notes.contains("replication factor 1") && notes.contains(": single");
     assert!(is_named, "{reported:#}");
     let leader = cluster.client(1).await.describe_quorum().await;
@@ -204,7 +205,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
         let is_missed = |partition: &Value| {
             partition["topic"] == "copied" && partition["missing"][0]["node"] == gone
         };
-        let problems = reported["problems"].to_string();
+        let problems = finding_texts(reported, "problem").to_string();
         problems.contains(&format!("node {gone} is fenced"))
             && partitions.iter().filter(|p| is_missed(p)).count() == 3
     };
@@ -236,7 +237,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     cluster.kill(gone);
     cluster.kill(leader);
     let leaderless = |reported: &Value| {
-        let problems = reported["problems"].to_string();
+        let problems = finding_texts(reported, "problem").to_string();
         problems.contains("the metadata quorum has no reachable leader")
     };
     let last = cluster.address(others[1]);
@@ -274,7 +275,10 @@ async fn the_status_reports_a_node_that_has_formed_a_cluster_of_its_own() {
             _ => format!("{} is in another cluster", cluster.address(second)),
         };
         until("both clusters are reported", &both, |reported| {
-            reported["healthy"] == false && reported["problems"].to_string().contains(&other)
+            reported["healthy"] == false
+                && finding_texts(reported, "problem")
+                    .to_string()
+                    .contains(&other)
         });
     }
     // The status reports that fewer nodes have registered than `--nodes` expects.
@@ -314,7 +318,8 @@ fn a_restarted_node_is_not_ready_although_the_metadata_lists_it_as_active() {
     cluster.kill(1);
     cluster.launch(1);
     cluster.node(1).wait_for_line("listening for Kafka clients");
-    let problems = json(&status(&cluster.address(1), &["--json"]))["problems"].to_string();
+    let problems =
+        finding_texts(&json(&status(&cluster.address(1), &["--json"])), "problem").to_string();
     assert!(problems.contains("node 1 is not ready ("), "{problems}");
 }
 

@@ -5,6 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Instant;
 
+use chronik_testkit::finding_texts;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -92,7 +93,10 @@ fn a_status_that_is_watched_shows_a_node_go_and_come_back_until_it_is_interrupte
     });
     json.until("one is gone", |line| {
         let reported = read(line);
-        reported["healthy"] == false && reported["problems"].to_string().contains(GONE)
+        reported["healthy"] == false
+            && finding_texts(&reported, "problem")
+                .to_string()
+                .contains(GONE)
     });
     cluster.restart(2);
     until_healthy("it is back");

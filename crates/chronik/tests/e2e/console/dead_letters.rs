@@ -1,6 +1,7 @@
 //! How the commands, the status and the console report a share group that cannot write its dead letters.
 
 use chronik_client::{Acquire, Client, ShareConsumer};
+use chronik_testkit::finding_texts;
 
 use super::*;
 
@@ -44,9 +45,14 @@ fn findings(node: &crate::node::Node) -> Value {
                 .collect::<Vec<_>>()
         }))
     };
-    let found = of(json_of(node, "cluster status"));
-    assert_eq!(found, of(json_of(node, "group describe workers")));
-    assert_eq!(found, of(browser.ok("GET /cluster", json!({}))));
+    let of_status = |status: Value| {
+        of(
+            json!({"problems": finding_texts(&status, "problem"), "warnings": finding_texts(&status, "warning")}),
+        )
+    };
+    let found = of(json_of(node, "group describe workers"));
+    assert_eq!(found, of_status(json_of(node, "cluster status")));
+    assert_eq!(found, of_status(browser.ok("GET /cluster", json!({}))));
     let page = browser.ok("GET /group?name=workers", json!({}));
     let text = found[0][0].as_str().or_else(|| found[1][0].as_str());
     let expected = text.map(|text| format!("The {text}."));
@@ -54,7 +60,7 @@ fn findings(node: &crate::node::Node) -> Value {
         .as_array()
         .unwrap()
         .iter()
-        .map(|finding| finding["text"].as_str().unwrap());
+        .map(|finding| finding["cause"].as_str().unwrap());
     assert_eq!(
         texts.find(|text| text.contains("its dead letters")),
         expected.as_deref()

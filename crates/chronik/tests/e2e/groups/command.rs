@@ -104,7 +104,7 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     let lag_ms = described["partitions"][0]["lag_ms"].as_u64().unwrap();
     let row = json!({
         "topic": "read", "partition": 0, "offset": 3, "end": 5, "lag": 2, "lag_ms": lag_ms, "lost": 0,
-        "member": null, "members": [],
+        "members": [],
     });
     assert_eq!(described["partitions"], json!([row]));
     assert_eq!(described["events"], Value::Null);

@@ -101,7 +101,7 @@ async fn a_member_follows_its_topics_and_configuration_and_survives_a_kill() {
         [&shown["type"], &shown["state"], &shown["protocol"]],
         ["consumer", "Stable", "uniform"]
     );
-    assert_eq!(shown["partitions"][2]["member"], "a");
+    assert_eq!(shown["partitions"][2]["members"][0], "a");
     let events = node.run("group describe app --events", "");
     assert!(
         events.contains("a subscribed topic was created, deleted or expanded"),

@@ -13,8 +13,6 @@ const FILE: &str = "schema.avsc";
 pub(super) struct Schemas {
     /// The registry's listeners, in the order of the node ids.
     listeners: Vec<Reserved>,
-    /// How many of the nodes have been started with their listener.
-    pub(super) serving: usize,
     /// The id and the text of each registered schema.
     registered: Vec<(Value, Value)>,
 }
@@ -28,7 +26,6 @@ impl Schemas {
             launcher.setting("chronik.registry.listener", listener.address.to_string());
         }
         Ok(Self {
-            serving: listeners.len(),
             listeners,
             registered: Vec::new(),
         })
@@ -48,7 +45,7 @@ impl Schemas {
         let number = self.registered.len();
         let text = format!(r#"{{"type":"fixed","name":"F{number}","size":1}}"#);
         std::fs::write(security.path(FILE), &text).map_err(Failure::io(FILE))?;
-        let listeners = &self.listeners[..self.serving];
+        let listeners = &self.listeners;
         let through = &listeners[number % listeners.len()];
         let new = call(through, &format!("register subject-{number} {FILE}")).await?;
         self.registered.push((new["id"].clone(), text.into()));

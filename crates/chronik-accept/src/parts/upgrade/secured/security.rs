@@ -35,7 +35,7 @@ const QUOTA_USAGE: &str = r#"chronik_quota_usage_ratio{quota="producer_byte_rate
 /// The SASL_SSL listeners, and the users that were created so far.
 pub(super) struct Security<'a> {
     /// The binary that runs the CLI commands. The old binary's commands must work with nodes of both releases.
-    pub(super) binary: &'a Path,
+    binary: &'a Path,
     /// The folder with the certificates and the password.
     folder: TempDir,
     /// The SASL_SSL listeners, in the order of the node ids.

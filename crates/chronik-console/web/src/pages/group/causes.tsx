@@ -3,6 +3,7 @@
 import type { JSX } from "preact";
 import { href, topicHref } from "../../route";
 import { Message, Notice } from "../../ui/basics";
+import { summary } from "../../ui/finding";
 import { Name } from "../../ui/names";
 import type { Group } from "../group";
 
@@ -12,7 +13,8 @@ const isBad = ({ code, severity }: Finding): boolean =>
   severity === "problem" || ["offline", "records_lost"].includes(code);
 
 function Cause({ finding }: { finding: Finding }): JSX.Element {
-  const { code, text, topic, record, remedy } = finding;
+  const { code, cause: text, record, remedy } = finding;
+  const topic = finding.topics[0];
   const words =
     topic && text.startsWith(topic) ? (
       <>
@@ -28,7 +30,7 @@ function Cause({ finding }: { finding: Finding }): JSX.Element {
         words
       ) : (
         <>
-          <Message text={text} /> <Message text={remedy} />
+          <Message text={summary(finding)} /> <Message text={remedy} />
         </>
       )}{" "}
       {topic && record && (

@@ -5,7 +5,6 @@ use chronik_io::task::BoxFuture;
 use chronik_security::oidc::{Oidc, OidcError};
 use chronik_security::sasl::CredentialSource;
 use chronik_security::sessions::{Grant, Renewal, Session};
-use chronik_types::ChronikVersion;
 
 use super::{Gateway, LoginError, origin};
 use crate::broker::Broker;
@@ -67,9 +66,7 @@ impl Gateway {
                 applied: node.image().applied(),
                 renewal: Some(Renewal {
                     subject: login.subject,
-                    user_info: login
-                        .user_info
-                        .filter(|_| node.image().has_level(ChronikVersion::AppliedFiles)),
+                    user_info: login.user_info,
                     refresh_token: login.refresh_token,
                     generation: 0,
                     interval: oidc.config.refresh_interval,
@@ -82,15 +79,13 @@ impl Gateway {
 }
 
 fn provider<'a>(node: &'a Broker, client: &Client) -> Result<&'a Oidc, LoginError> {
-    let why = match (&node.security.oidc, node.check_single_sign_on_level()) {
-        (Some(oidc), Ok(())) => return Ok(oidc),
-        (Some(_), Err(failure)) => failure.to_string(),
-        (None, _) => format!(
+    node.security.oidc.as_ref().ok_or_else(|| {
+        let why = format!(
             "chronik.oidc.issuer is not set on node {}",
             node.config.node_id
-        ),
-    };
-    Err(report(node, client, OidcError::Unavailable(why)))
+        );
+        report(node, client, OidcError::Unavailable(why))
+    })
 }
 
 /// Counts and logs a failure.

@@ -1,6 +1,7 @@
 //! After two of three nodes are lost, an operator follows the advice that the `chronik` commands print.
 
 use chronik_protocol::Codec;
+use chronik_testkit::finding_texts;
 
 use super::super::status::{json, status};
 use super::super::{Cluster, MetadataView, in_time, pause, topic};
@@ -45,7 +46,8 @@ async fn follow_the_status(cluster: &Cluster) -> Vec<String> {
             if reported["healthy"] == true {
                 break;
             }
-            let notes = reported["notes"].as_array().unwrap().iter();
+            let notes = finding_texts(&reported, "note");
+            let notes = notes.as_array().unwrap().iter();
             let mut notes = notes.filter_map(|note| note.as_str()?.strip_prefix("next step: "));
             match notes.next().and_then(command_in) {
                 Some(command) => follow_advice(cluster, command, &mut transcript),

@@ -1,6 +1,7 @@
 //! Wall clocks that differ between the nodes.
 
 use chronik_protocol::Codec;
+use chronik_testkit::finding_texts;
 
 use super::super::load::Load;
 use super::super::status::{json, status};
@@ -27,7 +28,7 @@ async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
         assert!((50_000..70_000).contains(&apart), "{reported:#}");
     }
     // Each node's clock is compared with the controller's clock, so the status reports the two other nodes.
-    let notes = reported["notes"].to_string();
+    let notes = finding_texts(&reported, "note").to_string();
     assert_eq!(
         notes.matches("the clock of node").count(),
         2,
@@ -90,7 +91,7 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
     let only_the_first_is_suspended = async {
         loop {
             let reported = json(&status(&cluster.address(2), &["--json"]));
-            if let [warning] = &reported["warnings"].as_array().unwrap()[..] {
+            if let [warning] = &finding_texts(&reported, "warning").as_array().unwrap()[..] {
                 break warning.to_string();
             }
             pause().await;

@@ -1,6 +1,7 @@
 //! Tests a cluster in which several volumes are full. The nodes use the default settings for volumes of that size.
 
 use chronik_protocol::Codec;
+use chronik_testkit::finding_texts;
 use chronik_types::{ErrorCode, TransactionVersion};
 
 use super::super::status::{json, status};
@@ -230,7 +231,8 @@ async fn rebuilds_run_in_turn_and_one_that_does_not_fit_is_reported_with_advice(
     disk.fill_but(20 * MIB);
     cluster.restart(3);
     cluster.until_logged(3, "rebuild_lacks_space").await;
-    let problems = || json(&status(&cluster.address(1), &["--json"]))["problems"].to_string();
+    let problems =
+        || finding_texts(&json(&status(&cluster.address(1), &["--json"])), "problem").to_string();
     let reported = problems();
     assert!(
         reported.contains("node 3 cannot rebuild a replica") && reported.contains("-stale"),

@@ -1,6 +1,8 @@
 //! The logs of several replicas lose their tail, and an operator follows the advice of `cluster status` until writes
 //! work again.
 
+use chronik_testkit::finding_texts;
+
 use super::super::status::{json, status};
 use super::super::{Cluster, MetadataView, in_time, pause};
 use super::short_sessions;
@@ -32,7 +34,7 @@ async fn follow_the_status(cluster: &mut Cluster) {
             if reported["healthy"] == true {
                 break;
             }
-            let notes = reported["notes"].to_string();
+            let notes = finding_texts(&reported, "note").to_string();
             if let Some((_, rest)) = notes.split_once("are offline on ") {
                 let named = rest.split(';').next().unwrap();
                 for id in (1..=3).filter(|id| named.contains(&format!("node {id}"))) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::{Client, ClientOptions, Producer, ProducerOptions};
+use chronik_testkit::finding_texts;
 use chronik_verify::group::{Consumer, Group, Member};
 use chronik_verify::{Workload, Writer};
 use tokio::sync::watch;
@@ -161,7 +162,10 @@ async fn s15_one_node_grows_to_three_and_five_and_shrinks_to_one_while_clients_r
         let status = fleet.healthy();
         assert_eq!(status["metadata"]["voters"], voters, "{status:#}");
         assert_eq!(status["metadata"]["failures_tolerated"], failures);
-        assert_eq!(status["warnings"].as_array().unwrap().len(), warnings);
+        assert_eq!(
+            finding_texts(&status, "warning").as_array().unwrap().len(),
+            warnings
+        );
     };
     assert_quorum(&fleet, 1, 0, 0);
     fleet.refused("cluster remove-voter 1", "is the last voter");
@@ -210,7 +214,7 @@ fn the_status_names_listed_voters_that_wait_for_their_vote_and_does_not_advise_a
     let voters = [1, 2, 3].map(|id| format!("{id}@{}", fleet.internal(id)));
     fleet.launcher(2).args(["--voters", &voters.join(",")]);
     fleet.restart(2);
-    let warnings = fleet.healthy()["warnings"].to_string();
+    let warnings = finding_texts(&fleet.healthy(), "warning").to_string();
     let expected =
         "; node 2 is being promoted to a voter, and node 3 becomes a voter once it runs\"";
     assert!(warnings.contains(expected), "{warnings}");
