@@ -10,6 +10,7 @@ mod layers;
 mod links;
 mod modules;
 mod rules;
+mod settings;
 mod style;
 #[cfg(test)]
 mod tests;
@@ -74,6 +75,7 @@ fn check_files(files: &[SourceFile]) -> Report {
     findings.extend(modules::check(files));
     findings.extend(admission::check(files));
     findings.extend(events::check(files));
+    findings.extend(settings::check(files));
     findings.sort_by(|a, b| (&a.path, a.line).cmp(&(&b.path, b.line)));
     Report {
         findings,

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use chronik_client::{Client, ConfigTarget};
+use chronik_config::name;
+use chronik_config::name::ADMIN_USER;
 use chronik_controller::acl::{Acl, AuthorizerConfig, PatternType, WILDCARD};
 use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Principal};
 
 /// The setting that names the super users.
-pub const SUPER_USERS: &str = "super.users";
+pub const SUPER_USERS: &str = name::SUPER_USERS;
 /// The setting that opens the resources without an ACL.
-pub const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
-const FIRST_ADMIN: &str = "chronik.admin.user";
+pub const ALLOW_EVERYONE: &str = name::ALLOW_EVERYONE_IF_NO_ACL_FOUND;
 
 /// Reads the authorizer settings of one broker. Also returns the names of the settings that the broker hides; Apache
 /// Kafka hides both `super.users` and `allow.everyone.if.no.acl.found`.
@@ -37,7 +38,7 @@ pub async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<&'stat
         super_users: AuthorizerConfig::parse_super_users(&setting(SUPER_USERS)).unwrap_or_default(),
         allow_everyone_if_no_acl_found: setting(ALLOW_EVERYONE).eq_ignore_ascii_case("true"),
     };
-    let first_admin = entries.iter().flatten().find(|e| e.name == FIRST_ADMIN);
+    let first_admin = entries.iter().flatten().find(|e| e.name == ADMIN_USER);
     let first_admin = first_admin.and_then(|entry| entry.value.as_deref());
     let first_admin = first_admin.filter(|name| !name.is_empty());
     config.super_users.extend(first_admin.map(Principal::user));

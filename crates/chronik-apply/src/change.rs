@@ -6,8 +6,8 @@ use std::num::NonZeroU32;
 use chronik_client::{
     ConfigChange, ConfigTarget, NewTopic, QuotaEntity, QuotaLimits, ScramMechanism, Secret,
 };
+use chronik_config::broker_config;
 use chronik_controller::acl::{Acl, PatternType, ResourceType, WILDCARD};
-use chronik_controller::broker_config::broker_config;
 use chronik_registry_client::Definition;
 use serde::Serialize;
 
@@ -225,8 +225,8 @@ fn transition<T: fmt::Display>(name: &str, from: Option<T>, to: Option<T>) -> St
 fn setting_text(target: &ConfigTarget, before: &Overrides, change: &ConfigChange) -> String {
     let name = change.name();
     // Treat unknown cluster settings as secret, because brokers also hide their values.
-    let is_secret =
-        *target == ConfigTarget::Cluster && broker_config(name).is_none_or(|row| row.sensitive);
+    let is_secret = *target == ConfigTarget::Cluster
+        && broker_config(name).is_none_or(|row| row.is_sensitive());
     let shown = |value: &String| {
         if is_secret {
             "(hidden)".to_owned()

@@ -1,9 +1,7 @@
 //! The JSON Schema of the files, for completion and validation in an editor.
 
+use chronik_config::{BROKER_CONFIGS, GROUP_CONFIGS, TOPIC_CONFIGS, UpdateMode};
 use chronik_controller::acl::AclOperation;
-use chronik_controller::broker_config::{BROKER_CONFIGS, UpdateMode};
-use chronik_controller::group_config::GROUP_CONFIGS;
-use chronik_controller::topic_config::TOPIC_CONFIGS;
 use chronik_registry_client::COMPATIBILITY_LEVELS;
 use serde_json::{Value, json};
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Acks, ClientError};
+use chronik_config::name;
 use chronik_protocol::generated::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_types::{ChronikVersion, CollectBTree};
 use chronik_verify::TemporaryTopic;
@@ -62,7 +63,7 @@ pub(crate) async fn broker(target: &Target, topic: &TemporaryTopic) -> Result<Br
         partitions: topic.partitions,
         replication_factor: topic.replication_factor,
         min_insync_replicas: configs
-            .get("min.insync.replicas")
+            .get(name::MIN_INSYNC_REPLICAS)
             .and_then(|text| text.parse().ok()),
         topic_configs: topic.configs.iter().cloned().collect_btree(),
     })
@@ -85,15 +86,15 @@ fn version(response: &ApiVersionsResponse) -> String {
 }
 
 fn durability(configs: &BTreeMap<String, String>) -> String {
-    if let Some(durability) = configs.get("chronik.durability") {
+    if let Some(durability) = configs.get(name::DURABILITY) {
         return durability.clone();
     }
     let never = i64::MAX.to_string();
     let limit = |name| configs.get(name).filter(|value| **value != never);
-    match (limit("flush.messages"), limit("flush.ms")) {
+    match (limit(name::FLUSH_MESSAGES), limit(name::FLUSH_MS)) {
         (Some(messages), _) => format!("fsync (flush.messages={messages})"),
         (None, Some(millis)) => format!("periodic fsync (flush.ms={millis})"),
-        (None, None) if configs.contains_key("flush.messages") => "no fsync".to_owned(),
+        (None, None) if configs.contains_key(name::FLUSH_MESSAGES) => "no fsync".to_owned(),
         (None, None) => "unknown".to_owned(),
     }
 }

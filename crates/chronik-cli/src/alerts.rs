@@ -6,11 +6,11 @@ use chronik_client::Client;
 use chronik_client::diagnostics::Reported;
 use chronik_client::each_node::Unavailable;
 use chronik_client::health::{Health, Overview};
+use chronik_config::name::ALERTS_URL;
 use chronik_findings::ledger::{ALL_CODES, MUTE_MS_MAX, Mute, is_mutable};
 use chronik_findings::report::Change;
 use chronik_findings::{Finding, code};
 use chronik_records::time::{parse_duration, rfc3339};
-use chronik_settings::alerts::URL;
 use chronik_types::ErrorCode;
 use chronik_types::words::{shell_word, some_of};
 use clap::{Arg, ArgMatches, Command};
@@ -160,10 +160,10 @@ async fn list(args: &ArgMatches, client: &Client) -> Outcome {
         }
         0 => None,
         count if count == reported.has_url.len() => {
-            Some(format!("alerts are off: set {URL} on every node"))
+            Some(format!("alerts are off: set {ALERTS_URL} on every node"))
         }
         _ => Some(format!(
-            "node {} has no {URL}, and cannot report that the others are down",
+            "node {} has no {ALERTS_URL}, and cannot report that the others are down",
             some_of(&without)
         )),
     });
@@ -186,9 +186,9 @@ async fn test(args: &ArgMatches, client: &Client) -> Outcome {
     for (node, deliveries) in &results {
         let missing = deliveries
             .iter()
-            .all(|delivery| delivery.setting != URL)
+            .all(|delivery| delivery.setting != ALERTS_URL)
             .then_some((
-                URL,
+                ALERTS_URL,
                 Some("it is not set; add it to the node's settings, and restart the node"),
             ));
         for (setting, error) in missing.into_iter().chain(

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use chronik_client::each_node::Unavailable;
 use chronik_client::{Client, ClientError, ClientOptions};
-use chronik_controller::topic_config::TOPIC_CONFIGS;
+use chronik_config::TOPIC_CONFIGS;
 use chronik_io::ExitCode;
 use chronik_settings::nearest;
 use chronik_types::ErrorCode;

@@ -147,7 +147,7 @@ fn reference_json() -> Value {
             "name": setting.name,
             "flag": setting.flag.map(|flag| format!("--{flag}")),
             "variable": setting.variable(),
-            "type": setting.kind.type_name(),
+            "type": setting.config_type.name().to_lowercase(),
             "default": Some(setting.default).filter(|text| !text.is_empty()),
             "description": setting.doc,
         })
@@ -171,7 +171,7 @@ fn reference() -> String {
             "{}\n  flag:     {flag}\n  variable: {}\n  type:     {}\n  default:  {default}\n  {}\n\n",
             setting.name,
             setting.variable(),
-            setting.kind.type_name(),
+            setting.config_type.name().to_lowercase(),
             setting.doc
         );
     }

@@ -26,19 +26,20 @@ use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::Failure;
 use crate::log_filter;
+use chronik_config::name;
+use chronik_config::name::REGISTRY_LISTENER;
 use file::ConfigFile;
 pub(crate) use file::parse_toml;
 use kafka::{Purpose, Translation};
 
-const REGISTRY: &str = "chronik.registry.listener";
 /// The port of `--registry` without an address.
 const REGISTRY_PORT: u16 = 8081;
 /// Settings that are written as a list of addresses, although only the last address is used.
 const SINGLE_ADDRESSES: [&str; 4] = [
-    "chronik.http.listener",
-    REGISTRY,
-    "chronik.internal.listener",
-    "chronik.internal.advertised.listener",
+    name::HTTP_LISTENER,
+    REGISTRY_LISTENER,
+    name::INTERNAL_LISTENER,
+    name::INTERNAL_ADVERTISED_LISTENER,
 ];
 /// The read limit for a secret file, far more than any real secret needs.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
@@ -129,7 +130,7 @@ pub(crate) fn with_flags(
                 .require_equals(true)
                 .default_missing_value("true");
         }
-        if setting.name == REGISTRY {
+        if setting.name == REGISTRY_LISTENER {
             arg = arg.num_args(0..=1);
         }
         command = command.arg(arg);
@@ -170,11 +171,14 @@ pub(crate) fn read_with_defaults(
         )));
     }
     let mut found = read_all(file, flags, defaults)?;
-    let registry = args.try_get_many::<String>(REGISTRY).ok().flatten();
+    let registry = args
+        .try_get_many::<String>(REGISTRY_LISTENER)
+        .ok()
+        .flatten();
     if registry.is_some_and(|addresses| addresses.len() == 0) {
         use_default_registry_address(&mut found.config);
     }
-    log_filter::directives(found.config.text("chronik.log.level")).map_err(usage)?;
+    log_filter::directives(found.config.text(name::LOG_LEVEL)).map_err(usage)?;
     read_secrets(&mut found.config)?;
     let temporary = temporary::check(&found.config).map_err(usage)?;
     found.remarks.extend(temporary);
@@ -188,7 +192,7 @@ fn use_default_registry_address(config: &mut NodeConfig) {
     endpoint.port = REGISTRY_PORT;
     "PLAINTEXT".clone_into(&mut endpoint.name);
     let value = (endpoint.address(), Source::Flag);
-    config.values.insert(REGISTRY.to_owned(), value);
+    config.values.insert(REGISTRY_LISTENER.to_owned(), value);
     config.registry = Some(endpoint);
 }
 
@@ -322,7 +326,7 @@ pub(crate) fn resolve(given: RawSettings) -> Result<NodeConfig, String> {
 /// Reads the cluster secret settings from the environment variables.
 pub(crate) fn secret_from_environment() -> RawSettings {
     let mut given = environment::read(std::env::vars_os(), &mut Vec::new()).unwrap_or_default();
-    given.retain(|(name, ..)| name.starts_with("chronik.cluster.secret"));
+    given.retain(|(name, ..)| name.starts_with(name::CLUSTER_SECRET));
     given
 }
 
@@ -337,11 +341,11 @@ pub(crate) fn from_flags(args: &ArgMatches) -> RawSettings {
         if let Ok(Some(values)) = args.try_get_many::<String>(setting.name) {
             let repeatable = matches!(
                 setting.name,
-                "listeners"
-                    | "advertised.listeners"
-                    | "chronik.voters"
-                    | "chronik.join"
-                    | "chronik.create.topics"
+                name::LISTENERS
+                    | name::ADVERTISED_LISTENERS
+                    | name::VOTERS
+                    | name::JOIN
+                    | name::CREATE_TOPICS
             );
             let values: Vec<&str> = values.map(String::as_str).collect();
             let value = if repeatable {

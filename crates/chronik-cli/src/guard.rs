@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_client::each_node::Topics;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
+use chronik_config::name;
 use chronik_controller::table;
 use chronik_deletions::{Preview, Undo, affects_topics};
 use chronik_types::ErrorCode;
@@ -225,7 +226,7 @@ pub(crate) async fn preview_settings(
 /// Counts the changes that could no longer be undone with a shorter `chronik.trash.ms`.
 async fn shorter_trash(client: &Client, changes: &[ConfigChange]) -> Option<String> {
     let kept_ms: i64 = changes.iter().find_map(|change| match change {
-        ConfigChange::Set(name, value) if name == "chronik.trash.ms" => value.parse().ok(),
+        ConfigChange::Set(name, value) if name == name::TRASH_MS => value.parse().ok(),
         _ => None,
     })?;
     let oldest = client.clock().wall().as_millis().saturating_sub(kept_ms);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use chronik_config::name;
 use chronik_http::{Client, HttpError, Response, Url};
 use chronik_settings::{Endpoint, HTTP_LISTENER, Setting, parse_endpoints};
 use chronik_tls::rustls::ClientConfig;
@@ -20,7 +21,7 @@ use crate::cluster_folder::CONFIG;
 use crate::service_user::CONFIG_DIR;
 use crate::{failure, usage};
 
-const LISTENER: &str = "chronik.http.listener";
+const LISTENER: &str = name::HTTP_LISTENER;
 const POLL: Duration = Duration::from_millis(200);
 
 /// The flags that select a check other than readiness, with their routes.
@@ -172,7 +173,7 @@ impl Probe {
 
 fn has_https(settings: &BTreeMap<String, String>) -> bool {
     settings
-        .get("chronik.http.tls")
+        .get(name::HTTP_TLS)
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 

@@ -9,6 +9,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use chronik_config::name;
+use chronik_config::name::JOURNAL_DIR;
 use chronik_io::store::StoreUrl;
 use chronik_settings::{Kind, NodeConfig, Setting};
 use chronik_types::words::shell_word;
@@ -20,8 +22,6 @@ use crate::{Failure, Outcome, failure, usage};
 pub(crate) const USER: &str = "chronik";
 pub(crate) const CONFIG_DIR: &str = "/etc/chronik";
 pub(crate) const DATA_DIR: &str = "/var/lib/chronik";
-
-const JOURNAL_DIR: &str = "chronik.journal.dir";
 
 pub(crate) struct ServiceUser {
     pub(crate) name: String,
@@ -143,7 +143,7 @@ fn is_installed(file: &Path) -> bool {
 fn input_files(config: &NodeConfig) -> Vec<PathBuf> {
     let is_input = |name: &str| {
         Setting::find(name).is_some_and(|row| row.kind == Kind::Path)
-            && !["log.dirs", JOURNAL_DIR].contains(&name)
+            && ![name::LOG_DIRS, JOURNAL_DIR].contains(&name)
     };
     let paths = config.values.iter().filter(|(name, _)| is_input(name));
     let paths = paths.map(|(_, (path, _))| PathBuf::from(path));

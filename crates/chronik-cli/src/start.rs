@@ -3,6 +3,7 @@
 mod demo;
 mod summary;
 
+use chronik_config::name;
 use chronik_io::ExitCode;
 use chronik_io::store::StoreUrl;
 use chronik_settings::{NodeConfig, Source};
@@ -71,7 +72,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     let mut found = config_sources::read_with_defaults(file, args, defaults)?;
     let config = &mut found.config;
     // The directory is deleted when this is dropped, after the node has stopped.
-    let temporary = if args.get_flag("dev") && config.given("log.dirs").is_none() {
+    let temporary = if args.get_flag("dev") && config.given(name::LOG_DIRS).is_none() {
         Some(use_temporary_directory(config)?)
     } else {
         None
@@ -85,7 +86,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         })?;
         let tables = dir.path().join("tables");
         let value = (format!("file://{}", tables.display()), Source::Flag);
-        config.values.insert("chronik.table.url".to_owned(), value);
+        config.values.insert(name::TABLE_URL.to_owned(), value);
         config.table_url = Some(StoreUrl::Directory(tables));
     }
     found.protect((server.find_protections)(&found.config)?)?;
@@ -104,12 +105,12 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
 }
 
 fn development_defaults(has_demo: bool) -> RawSettings {
-    let mut defaults = vec![("group.initial.rebalance.delay.ms", "0")];
+    let mut defaults = vec![(name::GROUP_INITIAL_REBALANCE_DELAY_MS, "0")];
     if has_demo {
         // Log only warnings, because more log lines would push the demo's suggestions off the screen.
         defaults.extend([
-            ("chronik.registry.listener", demo::registry_address()),
-            ("chronik.log.level", "warn"),
+            (name::REGISTRY_LISTENER, demo::registry_address()),
+            (name::LOG_LEVEL, "warn"),
         ]);
     }
     defaults
@@ -127,6 +128,6 @@ fn use_temporary_directory(config: &mut NodeConfig) -> Result<TempDir, Failure> 
     })?;
     config.data_dir = dir.path().join("data");
     let value = (config.data_dir.display().to_string(), Source::Flag);
-    config.values.insert("log.dirs".to_owned(), value);
+    config.values.insert(name::LOG_DIRS.to_owned(), value);
     Ok(dir)
 }

@@ -187,7 +187,7 @@ impl<'a> AppliedFiles<'a> {
         self.exist() && items.get(SALT).is_some_and(|salt| *salt != self.salt())
     }
 
-    /// Whether files may have been applied without being recorded, in the cluster from whose backup this one was restored.
+    /// Whether files may have been applied without being recorded, in the cluster that this one was restored from.
     #[must_use]
     pub fn are_unrecorded(self) -> bool {
         self.get(RESTORED).is_some() && !self.exist()

@@ -1,5 +1,6 @@
 //! The metadata queries of the backup: which topics it includes, and which were deleted.
 
+use chronik_config::name;
 use chronik_types::{LogIndex, TopicName};
 
 use crate::image::{BrokerRegistration, MetadataImage};
@@ -7,7 +8,7 @@ use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
 
 /// The topic configuration with which a topic opts out of the backup.
-pub const ENABLED: &str = "chronik.remote.backup";
+pub const ENABLED: &str = name::REMOTE_BACKUP;
 
 impl MetadataImage {
     /// Whether the backup includes a topic. The coordinators' internal topics are never included, because the backup

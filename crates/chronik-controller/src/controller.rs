@@ -32,6 +32,7 @@ mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_config::name;
 use chronik_types::{
     BrokerEpoch, ChronikVersion, ClusterId, CollectBTree, ErrorCode, Holdup, Holdups, LogIndex,
     NodeId, ProducerId, TopicName, debug_check,
@@ -336,7 +337,7 @@ fn election<'a>(
     is_active: &'a dyn Fn(NodeId) -> bool,
     lost: Option<(NodeId, Loss)>,
 ) -> Election<'a> {
-    let unclean = image.topic_config(topic, "unclean.leader.election.enable");
+    let unclean = image.topic_config(topic, name::UNCLEAN_LEADER_ELECTION_ENABLE);
     let is_enabled = |value: &str| value.trim().eq_ignore_ascii_case("true");
     Election {
         is_active,

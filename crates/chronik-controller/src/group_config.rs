@@ -1,147 +1,17 @@
-//! Configurations of groups and of client metrics subscriptions, as Kafka 4.4 has them, and Chronik's own.
-//!
-//! They are validated, stored and described here; the nodes apply them.
+//! Validates the configurations of groups and of client metrics subscriptions.
 
 use std::time::Duration;
 
+use chronik_config::name::{
+    ERRORS_DEADLETTERQUEUE_TOPIC_NAME, SHARE_RELEASE_BACKOFF_MAX_MS, SHARE_RELEASE_BACKOFF_MS,
+};
+use chronik_config::{
+    broker_config, client_metrics_config, group_config, invalid_value, list, name,
+};
 use chronik_regex::{Dialect, translate};
 use chronik_types::ErrorCode;
 
-use crate::broker_config::broker_config;
-use crate::config_def::{Bounds, ConfigType, Effect, check_value};
 use crate::error::ApiError;
-
-/// One configuration of a group or of a client metrics subscription.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct GroupConfig {
-    /// Its name.
-    pub name: &'static str,
-    /// Its type.
-    pub kind: ConfigType,
-    /// Its default.
-    pub default: &'static str,
-    /// Its description for users.
-    pub doc: &'static str,
-    bounds: Bounds,
-}
-
-impl GroupConfig {
-    /// The broker configuration that gives groups their default.
-    #[must_use]
-    pub fn broker_synonym(&self) -> Option<&'static str> {
-        match self.name {
-            ASSIGNOR => Some("group.streams.assignors"),
-            BACKOFF_MAX => Some(BACKOFF_LIMIT),
-            name => broker_config(&format!("group.{name}")).map(|row| row.name),
-        }
-    }
-}
-
-const fn row(
-    name: &'static str,
-    kind: ConfigType,
-    default: &'static str,
-    bounds: Bounds,
-    doc: &'static str,
-) -> GroupConfig {
-    GroupConfig {
-        name,
-        kind,
-        default,
-        doc,
-        bounds,
-    }
-}
-
-const fn at_least(min: f64) -> Bounds {
-    Bounds::Range(Some(min), None)
-}
-
-/// The name of a share group's dead-letter topic.
-pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-/// Whether and how a released record waits before its next delivery (KIP-1395, from Kafka 4.5).
-pub const BACKOFF_MODE: &str = "share.release.backoff.mode";
-/// The configuration for the first back-off of a released record.
-pub const BACKOFF: &str = "share.release.backoff.ms";
-/// The configuration for the longest back-off of a released record.
-pub const BACKOFF_MAX: &str = "share.release.backoff.max.ms";
-/// The broker configuration that limits [`BACKOFF`] and [`BACKOFF_MAX`].
-pub const BACKOFF_LIMIT: &str = "group.share.max.release.backoff.ms";
-/// Whether a share group gets the records of one key one after the other.
-pub const SHARE_ORDER: &str = "chronik.share.order";
-const ASSIGNOR: &str = "streams.assignor.name";
-
-use Bounds::{Any, OneOf};
-use ConfigType::{Boolean, Int, List, String as Text};
-
-/// The group configurations, sorted by name.
-#[rustfmt::skip]
-pub const GROUP_CONFIGS: &[GroupConfig] = &[
-    row(SHARE_ORDER, Text, "off", OneOf("off|key"),
-        "With key, a share group gets a record only after all earlier records with that key in its partition are \
-         finished."),
-    row("consumer.assignment.interval.ms", Int, "1000", at_least(0.0),
-        "Minimum time between assignments of a consumer group, in milliseconds."),
-    row("consumer.heartbeat.interval.ms", Int, "5000", at_least(1.0),
-        "Heartbeat interval of the members of a consumer group, in milliseconds."),
-    row("consumer.session.timeout.ms", Int, "45000", at_least(1.0),
-        "Time without a heartbeat after which a member of a consumer group is removed, in milliseconds."),
-    row("errors.deadletterqueue.copy.record.enable", Boolean, "false", Any,
-        "Whether a dead letter has the key, the value and the headers of its record, and not only the headers \
-         that locate it."),
-    row(DEAD_LETTER_TOPIC, Text, "", Any,
-        "Topic that receives the records that a share group rejects or fails to process."),
-    row("share.assignment.interval.ms", Int, "1000", at_least(0.0),
-        "Minimum time between assignments of a share group, in milliseconds."),
-    row("share.auto.offset.reset", Text, "latest", Any,
-        "Where a share group starts in a partition: latest, earliest, or by_duration: and an ISO 8601 duration."),
-    row("share.delivery.count.limit", Int, "10", at_least(2.0),
-        "Maximum number of delivery attempts for a record."),
-    row("share.heartbeat.interval.ms", Int, "5000", at_least(1.0),
-        "Heartbeat interval of the members of a share group, in milliseconds."),
-    row("share.isolation.level", Text, "read_committed", OneOf("read_committed|read_uncommitted"),
-        "Whether a share group sees records of open and aborted transactions."),
-    row("share.partition.max.record.locks", Int, "2000", at_least(100.0),
-        "Maximum number of unfinished records per share partition."),
-    row("share.record.lock.duration.ms", Int, "30000", at_least(1000.0),
-        "Duration of a record's acquisition lock, in milliseconds."),
-    row(BACKOFF_MAX, Int, "60000", at_least(1.0),
-        "Longest wait of a released record before its next delivery, in milliseconds."),
-    row(BACKOFF_MODE, Text, "exponential_after_first", OneOf("off|fixed|exponential|exponential_after_first"),
-        "Whether a released record waits before its next delivery: off, fixed, exponential, which doubles the wait \
-         each time, or exponential_after_first, which does so after one immediate retry."),
-    row(BACKOFF, Int, "2000", at_least(1.0),
-        "First wait of a released record before its next delivery, in milliseconds."),
-    row("share.renew.acknowledge.enable", Boolean, "true", Any,
-        "Whether members can renew the acquisition lock of a record."),
-    row("share.session.timeout.ms", Int, "45000", at_least(1.0),
-        "Time without a heartbeat after which a member of a share group is removed, in milliseconds."),
-    row("streams.assignment.interval.ms", Int, "1000", at_least(0.0),
-        "Minimum time between assignments of a streams group, in milliseconds."),
-    row(ASSIGNOR, Text, "sticky", OneOf("sticky"),
-        "Task assignor of a streams group."),
-    row("streams.heartbeat.interval.ms", Int, "5000", at_least(1.0),
-        "Heartbeat interval of the members of a streams group, in milliseconds."),
-    row("streams.initial.rebalance.delay.ms", Int, "3000", at_least(0.0),
-        "How long a streams group's first rebalance waits for members, in milliseconds."),
-    row("streams.num.standby.replicas", Int, "0", at_least(0.0),
-        "Number of standby replicas of each task."),
-    row("streams.rack.aware.assignment.tags", List, "", Any,
-        "Client tags over whose values the standby replicas of a task are spread."),
-    row("streams.session.timeout.ms", Int, "45000", at_least(1.0),
-        "Time without a heartbeat after which a member of a streams group is removed, in milliseconds."),
-];
-
-/// The configurations of a client metrics subscription, sorted by name.
-#[rustfmt::skip]
-pub const CLIENT_METRICS_CONFIGS: &[GroupConfig] = &[
-    row("interval.ms", Int, "300000", Any,
-        "Interval at which clients push metrics, in milliseconds, from 100 to 3600000."),
-    row("match", List, "", Any,
-        "Client selectors, as property=pattern pairs."),
-    row("metrics", List, "", Any,
-        "Name prefixes of the subscribed metrics; * for all."),
-];
 
 /// The properties that a client metrics subscription may select clients by.
 const SELECTORS: [&str; 6] = [
@@ -152,28 +22,6 @@ const SELECTORS: [&str; 6] = [
     "client_source_address",
     "client_source_port",
 ];
-
-fn find(table: &'static [GroupConfig], name: &str) -> Option<&'static GroupConfig> {
-    table.iter().find(|row| row.name == name)
-}
-
-/// Looks up a group configuration by name.
-#[must_use]
-pub fn group_config(name: &str) -> Option<&'static GroupConfig> {
-    find(GROUP_CONFIGS, name)
-}
-
-/// The effect of a group configuration in Chronik. Returns `None` for an unknown name.
-#[must_use]
-pub fn group_effect(name: &str) -> Option<Effect> {
-    group_config(name).map(|_| Effect::Dynamic)
-}
-
-/// Looks up a configuration of a client metrics subscription by name.
-#[must_use]
-pub fn client_metrics_config(name: &str) -> Option<&'static GroupConfig> {
-    find(CLIENT_METRICS_CONFIGS, name)
-}
 
 fn invalid<T>(why: String) -> Result<T, ApiError> {
     Err(ApiError::new(ErrorCode::InvalidConfig, why))
@@ -189,9 +37,9 @@ pub fn validate_group<'a>(
         let Some(row) = group_config(name) else {
             return invalid(format!("Unknown group config name: {name}"));
         };
-        check_value(name, row.kind, row.bounds, value).or_else(invalid)?;
+        row.check(value).or_else(invalid)?;
         check_auto_offset_reset(name, value)?;
-        if name == DEAD_LETTER_TOPIC && value.trim().starts_with("__") {
+        if name == ERRORS_DEADLETTERQUEUE_TOPIC_NAME && value.trim().starts_with("__") {
             return invalid(format!("{name}: DLQ topic name must not start with '__'"));
         }
     }
@@ -211,14 +59,14 @@ fn check_auto_offset_reset(name: &str, value: &str) -> Result<(), ApiError> {
             .strip_prefix("by_duration:")
             .and_then(parse_duration)
             .is_some();
-    if name != "share.auto.offset.reset" || is_legal {
+    if name != name::SHARE_AUTO_OFFSET_RESET || is_legal {
         return Ok(());
     }
     let why = format!(
         "Invalid value `{value}` for configuration {name}. The value must be either 'earliest', \
          'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'."
     );
-    invalid(crate::config_def::invalid_value(name, value, &why))
+    invalid(invalid_value(name, value, &why))
 }
 
 /// Parses a non-negative ISO 8601 duration in days, hours, minutes and seconds.
@@ -251,7 +99,11 @@ fn check_limits(
     value: &str,
     broker: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), ApiError> {
-    let limited = if name == BACKOFF_MAX { BACKOFF } else { name };
+    let limited = if name == SHARE_RELEASE_BACKOFF_MAX_MS {
+        SHARE_RELEASE_BACKOFF_MS
+    } else {
+        name
+    };
     let Some((kind, rest)) = limited.split_once('.') else {
         return Ok(());
     };
@@ -260,7 +112,7 @@ fn check_limits(
         let limit = format!("group.{kind}.{end}.{rest}");
         let row = broker_config(&limit)?;
         let set = broker(&limit).and_then(|text| text.trim().parse().ok());
-        set.or_else(|| row.default?.parse().ok())
+        set.or_else(|| row.default.parse().ok())
     };
     let Ok(number) = value.trim().parse::<i64>() else {
         return Ok(());
@@ -309,9 +161,9 @@ pub fn validate_client_metrics<'a>(
         let Some(row) = client_metrics_config(name) else {
             return refuse(format!("Unknown client metrics configuration: {name}"));
         };
-        check_value(name, row.kind, row.bounds, value).or_else(invalid)?;
+        row.check(value).or_else(invalid)?;
         match name {
-            "interval.ms" => {
+            name::INTERVAL_MS => {
                 let interval: i64 = value.trim().parse().unwrap_or(0);
                 if !(100..=3_600_000).contains(&interval) {
                     return refuse(format!(
@@ -328,7 +180,7 @@ pub fn validate_client_metrics<'a>(
 }
 
 fn check_patterns(value: &str) -> Result<(), ApiError> {
-    for pattern in crate::config_def::list(value) {
+    for pattern in list(value) {
         let mut halves = pattern.split('=').map(str::trim);
         let known = halves.next().is_some_and(|name| SELECTORS.contains(&name));
         let is_valid = halves.next().is_some_and(is_regex);
@@ -360,10 +212,8 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_are_sorted_and_their_defaults_are_legal() {
-        for table in [GROUP_CONFIGS, CLIENT_METRICS_CONFIGS] {
-            assert!(table.is_sorted_by(|a, b| a.name < b.name));
-        }
+    fn the_defaults_are_legal_together() {
+        use chronik_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
         let defaults = GROUP_CONFIGS.iter().map(|row| (row.name, row.default));
         assert_eq!(validate_group(defaults, &|_| None), Ok(()));
         let defaults = CLIENT_METRICS_CONFIGS.iter();

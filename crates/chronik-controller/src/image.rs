@@ -14,6 +14,7 @@ mod trash;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_config::name;
 use chronik_types::{
     AsideCause, BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, DiskFault, Durability,
     LogIndex, NodeId, PartitionId, ProducerId, TopicId, TopicName, Uuid,
@@ -359,8 +360,8 @@ impl MetadataImage {
     pub fn durability(&self, topic: &TopicName) -> Durability {
         let own = ConfigResource::Topic(topic.clone());
         topic_durability(
-            self.config(&own, "chronik.durability"),
-            self.config(&own, "flush.messages"),
+            self.config(&own, name::DURABILITY),
+            self.config(&own, name::FLUSH_MESSAGES),
             self.default_durability(),
         )
     }
@@ -373,7 +374,7 @@ impl MetadataImage {
 
     /// `min.insync.replicas`, if it is set on the topic or the cluster.
     pub(crate) fn explicit_min_isr(&self, topic: &TopicName) -> Option<i32> {
-        self.topic_config(topic, "min.insync.replicas")
+        self.topic_config(topic, name::MIN_INSYNC_REPLICAS)
             .and_then(|value| value.trim().parse().ok())
     }
 

@@ -12,7 +12,6 @@ pub mod applied_files;
 pub mod backup;
 mod batch;
 pub mod broker_config;
-mod config_def;
 mod controller;
 pub mod copied_acls;
 mod credentials;

@@ -8,25 +8,28 @@
 
 use std::collections::BTreeMap;
 
+use chronik_config::name;
+use chronik_config::name::MIN_INSYNC_REPLICAS;
 use chronik_types::{ErrorCode, TopicName};
 
-use crate::config_def::{CLUSTER_METADATA, MIN_ISR};
 use crate::error::{ApiError, ItemResult};
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
+/// The name of Kafka's metadata log, which no client can create or configure as a topic.
+pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The topic that holds the registry's records.
 pub const TOPIC: &str = "_schemas";
 /// The topic configuration that makes the built-in registry the owner of [`TOPIC`].
-pub const OWNED: &str = "chronik.registry.owned";
+pub const OWNED: &str = name::REGISTRY_OWNED;
 
 /// The configurations that are set when the registry takes ownership of the topic. They cannot be changed while it is
 /// the owner.
 const FIXED: [(&str, &str); 4] = [
-    ("chronik.durability", "quorum-fsync"),
-    ("cleanup.policy", "compact"),
-    ("max.message.bytes", "1048588"),
-    ("unclean.leader.election.enable", "false"),
+    (name::DURABILITY, "quorum-fsync"),
+    (name::CLEANUP_POLICY, "compact"),
+    (name::MAX_MESSAGE_BYTES, "1048588"),
+    (name::UNCLEAN_LEADER_ELECTION_ENABLE, "false"),
 ];
 
 type Configs = BTreeMap<String, String>;
@@ -102,10 +105,16 @@ pub(crate) fn complete(
     }
     let was_owned = image.registry_topic().is_some();
     // A min ISR of 1 is not allowed, because a schema id that is stored on only one disk would be lost with that disk.
-    if configs.get(MIN_ISR).and_then(|min| min.trim().parse().ok()) == Some(1) {
-        configs.remove(MIN_ISR);
+    if configs
+        .get(MIN_INSYNC_REPLICAS)
+        .and_then(|min| min.trim().parse().ok())
+        == Some(1)
+    {
+        configs.remove(MIN_INSYNC_REPLICAS);
         if was_owned {
-            return Err(refusal(&format!("{MIN_ISR} cannot be set to 1")));
+            return Err(refusal(&format!(
+                "{MIN_INSYNC_REPLICAS} cannot be set to 1"
+            )));
         }
     }
     for (name, value) in FIXED {

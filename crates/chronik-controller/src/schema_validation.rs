@@ -4,25 +4,26 @@
 
 use std::collections::BTreeMap;
 
+use chronik_config::name;
 use chronik_types::ErrorCode;
 
 use crate::error::{ApiError, ItemResult};
 use crate::registry_topic::is_true;
 
 /// Whether the schema ids of keys are checked.
-pub const KEY_VALIDATION: &str = "confluent.key.schema.validation";
+pub const KEY_VALIDATION: &str = name::CONFLUENT_KEY_SCHEMA_VALIDATION;
 /// Whether the schema ids of values are checked.
-pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
+pub const VALUE_VALIDATION: &str = name::CONFLUENT_VALUE_SCHEMA_VALIDATION;
 /// The [`SubjectStrategy`] of keys.
-pub const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
+pub const KEY_STRATEGY: &str = name::CONFLUENT_KEY_SUBJECT_NAME_STRATEGY;
 /// The [`SubjectStrategy`] of values.
-pub const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
+pub const VALUE_STRATEGY: &str = name::CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY;
 /// The registry context that contains the topic's subjects.
-pub const CONTEXT: &str = "confluent.schema.validation.context.name";
+pub const CONTEXT: &str = name::CONFLUENT_SCHEMA_VALIDATION_CONTEXT_NAME;
 /// The value of [`CONTEXT`] that selects the default context. `.` selects it too.
 pub const DEFAULT_CONTEXT: &str = "default";
 /// Whether a key or value must also conform to its schema. This applies only where its schema id is validated.
-pub const PAYLOAD_VALIDATION: &str = "chronik.schema.payload.validation";
+pub const PAYLOAD_VALIDATION: &str = name::SCHEMA_PAYLOAD_VALIDATION;
 
 /// The names of all schema validation configurations.
 pub const NAMES: [&str; 6] = [
@@ -33,12 +34,6 @@ pub const NAMES: [&str; 6] = [
     VALUE_STRATEGY,
     PAYLOAD_VALIDATION,
 ];
-pub(crate) const DEFAULT_STRATEGY: &str =
-    "io.confluent.kafka.serializers.subject.TopicNameStrategy";
-pub(crate) const STRATEGIES: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy|\
-    io.confluent.kafka.serializers.subject.RecordNameStrategy|\
-    io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
-
 /// How a serializer derives the subject of a schema.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SubjectStrategy {

@@ -5,32 +5,32 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_config::{invalid_value, name};
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId, TopicName};
 
-use crate::config_def::invalid_value;
 use crate::error::{ApiError, ItemResult};
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::ConfigResource;
 use crate::topic_import::Imported;
 
 /// The table mode: [`OFF`] or [`APPEND`].
-pub const MODE: &str = "chronik.table";
+pub const MODE: &str = name::TABLE;
 /// The mode of a topic without a table.
 pub const OFF: &str = "off";
 /// The mode in which each record becomes a row.
 pub const APPEND: &str = "append";
 /// The topic configuration that holds [`Erasures`]. It stores internal state rather than a user's setting. A restore
 /// from backup keeps it, even if the topic is restored under another name.
-pub const ERASURES: &str = "chronik.table.erasures";
+pub const ERASURES: &str = name::TABLE_ERASURES;
 /// See [`TableSettings::history`].
-pub const HISTORY: &str = "chronik.table.history.ms";
+pub const HISTORY: &str = name::TABLE_HISTORY_MS;
 /// See [`TableSettings::interval`].
-pub const INTERVAL: &str = "chronik.table.interval.ms";
+pub const INTERVAL: &str = name::TABLE_INTERVAL_MS;
 /// The topic configuration that holds a [`Resume`]. It stores internal state rather than a user's setting, and is never
 /// copied to another topic.
-pub const RESUME: &str = "chronik.table.resume";
+pub const RESUME: &str = name::TABLE_RESUME;
 /// See [`TableSettings::retention`].
-pub const RETENTION: &str = "chronik.table.retention.ms";
+pub const RETENTION: &str = name::TABLE_RETENTION_MS;
 /// The names of all table configurations.
 pub const NAMES: [&str; 6] = [MODE, ERASURES, HISTORY, INTERVAL, RESUME, RETENTION];
 

@@ -7,6 +7,7 @@
 //! Records may be evicted from the disks only if the topic has [`STORE`]. Out of scope: eviction, which the partition
 //! leaders perform, and the validation of changes (`controller/tiering.rs`).
 
+use chronik_config::name;
 use chronik_types::{ErrorCode, TopicName, Uuid};
 
 use crate::error::ApiError;
@@ -15,20 +16,20 @@ use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
 
 /// The topic configuration that turns tiered storage on.
-pub const ENABLED: &str = "remote.storage.enable";
+pub const ENABLED: &str = name::REMOTE_STORAGE_ENABLE;
 /// The topic configuration with the id of the store that holds the topic's evicted records. Clients cannot set it, and
 /// DescribeConfigs lists it only when it is requested by name.
-pub const STORE: &str = "chronik.remote.store.id";
+pub const STORE: &str = name::REMOTE_STORE_ID;
 /// The topic configuration that stops further eviction.
-pub const COPY_DISABLED: &str = "remote.log.copy.disable";
+pub const COPY_DISABLED: &str = name::REMOTE_LOG_COPY_DISABLE;
 
 /// The broker configurations that give a tiered topic its defaults.
 pub const DEFAULTS: [&str; 5] = [
-    "log.cleanup.policy",
-    "log.local.retention.bytes",
-    "log.local.retention.ms",
-    "log.retention.bytes",
-    "log.retention.ms",
+    name::LOG_CLEANUP_POLICY,
+    name::LOG_LOCAL_RETENTION_BYTES,
+    name::LOG_LOCAL_RETENTION_MS,
+    name::LOG_RETENTION_BYTES,
+    name::LOG_RETENTION_MS,
 ];
 
 impl MetadataImage {

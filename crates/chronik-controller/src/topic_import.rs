@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_config::name;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use crate::error::{ApiError, ItemResult};
@@ -17,22 +18,22 @@ use crate::record::ConfigResource;
 use crate::registry_topic;
 
 /// The topic configuration that names the origin of an importing topic.
-pub const SOURCE: &str = "chronik.import.source";
+pub const SOURCE: &str = name::IMPORT_SOURCE;
 /// The topic configuration that holds a [`Promotion`]. DescribeConfigs lists it only when it is requested by name.
-pub const PROMOTED: &str = "chronik.import.promoted";
+pub const PROMOTED: &str = name::IMPORT_PROMOTED;
 /// The topic configuration with the first leader epoch of an importing topic. It is set above the source topic's
 /// epochs, because a client that has seen a greater epoch there would treat this topic's metadata as stale.
-pub const LEADER_EPOCH: &str = "chronik.import.leader.epoch";
+pub const LEADER_EPOCH: &str = name::IMPORT_LEADER_EPOCH;
 /// The topic configuration with the source topic's settings as they were last copied. The migration command uses it to
 /// detect and copy later changes.
-pub const SETTINGS: &str = "chronik.import.settings";
+pub const SETTINGS: &str = name::IMPORT_SETTINGS;
 /// The topic configuration with checksums of the names of all groups whose offsets were copied. The migration command
 /// uses it to detect that a group was deleted in the source cluster, and to copy that deletion.
-pub const GROUPS: &str = "chronik.import.groups";
+pub const GROUPS: &str = name::IMPORT_GROUPS;
 /// The topic configuration that marks a topic whose original may have had more records: after a restore or a forced
 /// promotion. Its value is `TIME;END`: the time of the promotion in milliseconds, or 0 once `retention.ms` has been
 /// lowered, and the greatest end offset of the topic's partitions.
-pub const RECOVERED: &str = "chronik.import.recovered";
+pub const RECOVERED: &str = name::IMPORT_RECOVERED;
 /// The names of all import configurations. They store internal state rather than a user's settings, and are never
 /// copied to another topic.
 pub const NAMES: [&str; 6] = [SOURCE, PROMOTED, RECOVERED, LEADER_EPOCH, SETTINGS, GROUPS];
@@ -209,7 +210,7 @@ pub(crate) fn check_change(
         }
     }
     // A negative limit is unlimited. The default of the nodes is not known here, so Kafka's stands in for it.
-    let retention = |configs: &Configs| match configs.get("retention.ms") {
+    let retention = |configs: &Configs| match configs.get(name::RETENTION_MS) {
         Some(text) => text.trim().parse().unwrap_or(u64::MAX),
         None => 604_800_000,
     };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError};
+use chronik_config::name;
 use chronik_types::{ChronikVersion, Timestamp};
 
 /// Kafka's default of `max.message.bytes`, rounded down.
@@ -44,18 +45,18 @@ impl TopicLimits {
         };
         let number = |name| text(name)?.trim().parse::<u64>().ok();
         let has_policy =
-            |policy| text("cleanup.policy").is_some_and(|policies| policies.contains(policy));
+            |policy| text(name::CLEANUP_POLICY).is_some_and(|policies| policies.contains(policy));
         // Kafka deletes by timestamp. Chronik counts a record's age from its arrival.
         let level = client.finalised_level(ChronikVersion::NAME).await?;
-        let keeps_timestamps = text("message.timestamp.type") != Some("LogAppendTime")
+        let keeps_timestamps = text(name::MESSAGE_TIMESTAMP_TYPE) != Some("LogAppendTime")
             && level < ChronikVersion::SafeDefaults as i16;
         let retention_ms =
-            number("retention.ms").filter(|_| has_policy("delete") && keeps_timestamps);
+            number(name::RETENTION_MS).filter(|_| has_policy("delete") && keeps_timestamps);
         let batch_bytes_max =
-            number("max.message.bytes").and_then(|bytes| usize::try_from(bytes).ok());
+            number(name::MAX_MESSAGE_BYTES).and_then(|bytes| usize::try_from(bytes).ok());
         Ok(Self {
             retention: retention_ms.map(Duration::from_millis),
-            partition_bytes_max: number("retention.bytes").filter(|_| has_policy("delete")),
+            partition_bytes_max: number(name::RETENTION_BYTES).filter(|_| has_policy("delete")),
             is_compacted: has_policy("compact"),
             batch_bytes_max: batch_bytes_max.unwrap_or(DEFAULT_BATCH_BYTES_MAX),
         })

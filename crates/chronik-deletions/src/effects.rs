@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_client::each_node::Topics;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
-use chronik_controller::topic_config::topic_config;
+use chronik_config::topic_config;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated::DescribeConfigsRequest;
 use chronik_protocol::generated::describe_configs_request::DescribeConfigsResource;

@@ -20,8 +20,8 @@ use std::time::Duration;
 use chronik_client::each_node::{Topics, Unavailable};
 use chronik_client::health::TableStatus;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget, Topic};
+use chronik_config::{list, name};
 use chronik_controller::table;
-use chronik_controller::topic_config::list;
 use serde::Serialize;
 
 pub use self::count::Deletion;
@@ -249,7 +249,7 @@ pub async fn trim_rejection_reason(
     let configs = client.describe_topic_configs(topic).await?;
     let policy = configs
         .iter()
-        .find(|entry| entry.name == "cleanup.policy")
+        .find(|entry| entry.name == name::CLEANUP_POLICY)
         .and_then(|entry| entry.value.as_deref());
     let has = |wanted| list(policy.unwrap_or_default()).any(|item| item == wanted);
     Ok((has("compact") && !has("delete")).then_some(
@@ -263,7 +263,7 @@ pub async fn growth_harm(client: &Client, name: &str, topic: &Topic) -> Option<S
     let configs = client.describe_topic_configs(name).await.ok()?;
     let policy = configs
         .into_iter()
-        .find(|config| config.name == "cleanup.policy")?
+        .find(|config| config.name == name::CLEANUP_POLICY)?
         .value?;
     list(&policy).find(|item| *item == "compact")?;
     let topics = Topics::from([(name.to_owned(), topic.clone())]);

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use chronik_config::name::DISK_FULL_RETENTION_MS;
+use chronik_config::{Hazard, TOPIC_CONFIGS, list, name};
 use chronik_controller::registry_topic::is_true;
-use chronik_controller::topic_config::{FULL_DISK_RETENTION, Hazard, TOPIC_CONFIGS, list};
 use chronik_controller::{table, tiering};
 
 /// The settings that decide which records a topic keeps. A limit of `None` is unlimited.
@@ -66,19 +67,19 @@ impl Retention {
     }
 
     pub(crate) fn read(value: impl Fn(&'static str) -> Option<String>) -> Self {
-        let policy = value("cleanup.policy").unwrap_or_default();
+        let policy = value(name::CLEANUP_POLICY).unwrap_or_default();
         let has_policy = |wanted| list(&policy).any(|item| item == wanted);
         let limit = |name| value(name)?.trim().parse().ok();
         let is_tiered = value(tiering::ENABLED).is_some_and(|value| is_true(&value));
         Self {
-            ms: limit("retention.ms").filter(|_| has_policy("delete")),
-            bytes: limit("retention.bytes").filter(|_| has_policy("delete")),
+            ms: limit(name::RETENTION_MS).filter(|_| has_policy("delete")),
+            bytes: limit(name::RETENTION_BYTES).filter(|_| has_policy("delete")),
             is_compacted: has_policy("compact") && !is_tiered,
             is_tiered,
-            full_disk_ms: limit(FULL_DISK_RETENTION).filter(|_| has_policy("delete")),
-            tombstone_ms: limit("delete.retention.ms"),
-            compaction_lag_ms: limit("min.compaction.lag.ms"),
-            elects_uncleanly: value("unclean.leader.election.enable")
+            full_disk_ms: limit(DISK_FULL_RETENTION_MS).filter(|_| has_policy("delete")),
+            tombstone_ms: limit(name::DELETE_RETENTION_MS),
+            compaction_lag_ms: limit(name::MIN_COMPACTION_LAG_MS),
+            elects_uncleanly: value(name::UNCLEAN_LEADER_ELECTION_ENABLE)
                 .is_some_and(|value| is_true(&value)),
             row_ms: value(table::MODE)
                 .filter(|mode| table::is_on(mode))
@@ -108,13 +109,13 @@ impl Retention {
 
 #[cfg(test)]
 mod tests {
-    use chronik_controller::topic_config::topic_config;
+    use chronik_config::topic_config;
 
     use super::*;
 
     #[test]
     fn every_setting_that_can_delete_is_previewed() {
-        use chronik_controller::broker_config::BROKER_CONFIGS;
+        use chronik_config::BROKER_CONFIGS;
         use std::collections::BTreeSet;
 
         let read = std::cell::RefCell::new(BTreeSet::new());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_client::health::{TableState, TableStatus};
 use chronik_client::{ConfigChange, PlannedTrim, TrimTarget};
+use chronik_config::name;
 use chronik_controller::table;
 use chronik_records::time::rfc3339;
 use chronik_types::words::{counted, some_of, span};
@@ -165,7 +166,8 @@ pub fn short_retentions(changes: &[ConfigChange]) -> Vec<String> {
             return None;
         };
         let age = Duration::from_millis(value.trim().parse().ok()?);
-        (["retention.ms", "log.retention.ms", table::RETENTION].contains(&name.as_str()) && age < PLAUSIBLE_AGE_MIN)
+        let retentions = [name::RETENTION_MS, name::LOG_RETENTION_MS, table::RETENTION];
+        (retentions.contains(&name.as_str()) && age < PLAUSIBLE_AGE_MIN)
             .then(|| format!(
                 "{name} is in milliseconds, so {} deletes what is older than {}; a value can have a unit, as in 30d",
                 value.trim(),

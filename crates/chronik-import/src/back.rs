@@ -20,7 +20,6 @@ use std::sync::Arc;
 
 use chronik_client::ConfigTarget;
 use chronik_client::lag::NamedPartition;
-use chronik_controller::group_config::SHARE_ORDER;
 use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Offset};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -32,12 +31,12 @@ use crate::quiet::{Pending, QuietOptions, Wait};
 use crate::route::{Bounds, Partition};
 use crate::selection::Selection;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
+use chronik_config::name::{MAX_MESSAGE_BYTES, SHARE_ORDER};
 use partition::PartitionCopyBack;
 use writer::Writer;
 
 const PARTITIONS_AT_ONCE: usize = 16;
 const UNDONE: &str = "nothing was copied back";
-const BATCH_LIMIT: &str = "max.message.bytes";
 
 /// The result of copying back to the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -290,7 +289,9 @@ impl Migration<'_> {
         let mut limits = BTreeMap::new();
         let names: Vec<_> = pending.names().into_iter().map(str::to_owned).collect();
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            let configs = client.configs_of_topics(names, Some(&[BATCH_LIMIT])).await;
+            let configs = client
+                .configs_of_topics(names, Some(&[MAX_MESSAGE_BYTES]))
+                .await;
             for (name, configs) in names.iter().zip(configs.map_err(Error::Source)?) {
                 let limit = configs
                     .first()

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use chronik_client::{ClientError, ConfigEntry, ConfigSource, ConfigTarget};
+use chronik_config::name;
 use chronik_types::words::shell_word;
 
 use crate::endpoint::Endpoint;
@@ -13,39 +14,39 @@ use crate::settings;
 
 /// The names, or name prefixes, of the settings that a client can notice.
 const NOTICED: [&str; 33] = [
-    "auto.create.topics.enable",
+    name::AUTO_CREATE_TOPICS_ENABLE,
     "compression.",
     "connections.max.",
-    "default.replication.factor",
-    "delegation.token.expiry.time.ms",
-    "delegation.token.max.lifetime.ms",
-    "delete.topic.enable",
-    "fetch.max.bytes",
+    name::DEFAULT_REPLICATION_FACTOR,
+    name::DELEGATION_TOKEN_EXPIRY_TIME_MS,
+    name::DELEGATION_TOKEN_MAX_LIFETIME_MS,
+    name::DELETE_TOPIC_ENABLE,
+    name::FETCH_MAX_BYTES,
     "group.",
-    "log.cleaner.delete.retention.ms",
-    "log.cleaner.max.compaction.lag.ms",
-    "log.cleaner.min.compaction.lag.ms",
-    "log.cleanup.policy",
+    name::LOG_CLEANER_DELETE_RETENTION_MS,
+    name::LOG_CLEANER_MAX_COMPACTION_LAG_MS,
+    name::LOG_CLEANER_MIN_COMPACTION_LAG_MS,
+    name::LOG_CLEANUP_POLICY,
     "log.message.timestamp.",
-    "log.retention.bytes",
+    name::LOG_RETENTION_BYTES,
     "log.retention.hours",
     "log.retention.minutes",
-    "log.retention.ms",
+    name::LOG_RETENTION_MS,
     "max.connection",
-    "message.max.bytes",
+    name::MESSAGE_MAX_BYTES,
     "max.request.partition.size.limit",
-    "min.insync.replicas",
-    "num.partitions",
-    "offset.metadata.max.bytes",
-    "offsets.retention.minutes",
-    "producer.id.expiration.ms",
+    name::MIN_INSYNC_REPLICAS,
+    name::NUM_PARTITIONS,
+    name::OFFSET_METADATA_MAX_BYTES,
+    name::OFFSETS_RETENTION_MINUTES,
+    name::PRODUCER_ID_EXPIRATION_MS,
     "quota.window.",
-    "socket.request.max.bytes",
-    "transaction.max.timeout.ms",
+    name::SOCKET_REQUEST_MAX_BYTES,
+    name::TRANSACTION_MAX_TIMEOUT_MS,
     "transaction.partition.verification.enable",
     "transaction.two.phase.commit.enable",
-    "transactional.id.expiration.ms",
-    "unclean.leader.election.enable",
+    name::TRANSACTIONAL_ID_EXPIRATION_MS,
+    name::UNCLEAN_LEADER_ELECTION_ENABLE,
 ];
 /// The prefixes within `NOTICED` of settings that only tune the brokers, which clients cannot notice.
 const UNNOTICED: [&str; 4] = [
@@ -59,8 +60,8 @@ const UNNOTICED: [&str; 4] = [
 const TOPIC_DEFAULTS: [&str; 5] = [
     "compression.",
     "log.",
-    "message.max.bytes",
-    "min.insync.replicas",
+    name::MESSAGE_MAX_BYTES,
+    name::MIN_INSYNC_REPLICAS,
     "unclean.",
 ];
 
@@ -81,13 +82,13 @@ fn is_stricter(name: &str, theirs: &str, ours: &str) -> bool {
     let is_limit = name.ends_with("max.session.timeout.ms")
         || (name.starts_with("group.") && name.ends_with("max.size"))
         || [
-            "transaction.max.timeout.ms",
-            "offset.metadata.max.bytes",
-            "socket.request.max.bytes",
+            name::TRANSACTION_MAX_TIMEOUT_MS,
+            name::OFFSET_METADATA_MAX_BYTES,
+            name::SOCKET_REQUEST_MAX_BYTES,
         ]
         .contains(&name);
     (is_limit && order == Some(Ordering::Less))
-        || (name == "group.min.session.timeout.ms" && order == Some(Ordering::Greater))
+        || (name == name::GROUP_MIN_SESSION_TIMEOUT_MS && order == Some(Ordering::Greater))
 }
 
 fn is_noticed(name: &str) -> bool {
@@ -230,7 +231,7 @@ mod tests {
         assert!(
             findings[1]
                 .text
-                .ends_with("`chronik config set --cluster message.max.bytes=5000000`")
+                .ends_with("`chronik config set --cluster 'message.max.bytes=5000000'`")
         );
     }
 }

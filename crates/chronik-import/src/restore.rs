@@ -306,7 +306,7 @@ impl<'a> Restore<'a> {
             settings.configs.extend(options.configs.clone());
             settings
                 .configs
-                .extend([crate::topics::first_epoch(planned.last_epoch())]);
+                .extend([settings::first_epoch(planned.last_epoch())]);
             copies.push(NewCopy {
                 name: planned.name.clone(),
                 identity: planned.identity.clone(),

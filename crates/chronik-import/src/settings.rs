@@ -6,19 +6,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{ConfigEntry, ConfigSource};
+use chronik_config::name::{MIN_INSYNC_REPLICAS, SEGMENT_BYTES};
+use chronik_config::{list, name, topic_config};
 use chronik_controller::table;
-use chronik_controller::topic_config::{list, topic_config};
 use chronik_controller::{registry_topic, schema_validation, tiering, topic_import};
 use chronik_types::CollectBTree;
+use chronik_types::LeaderEpoch;
 
-const MIN_ISR: &str = "min.insync.replicas";
-const SEGMENT_BYTES: &str = "segment.bytes";
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 /// Until Kafka 3.5 one setting bounded timestamps in both directions.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_BOUNDS: [&str; 2] = [
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
+    name::MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+    name::MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
 ];
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -37,8 +37,8 @@ fn value_of<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
 
 /// `delete.retention.ms` if the topic is compacted.
 pub(crate) fn tombstone_retention(entries: &[ConfigEntry]) -> Option<i64> {
-    let policy = value_of(entries, "cleanup.policy")?;
-    let retention = value_of(entries, "delete.retention.ms").and_then(|ms| ms.parse().ok());
+    let policy = value_of(entries, name::CLEANUP_POLICY)?;
+    let retention = value_of(entries, name::DELETE_RETENTION_MS).and_then(|ms| ms.parse().ok());
     list(policy)
         .any(|item| item == "compact")
         .then(|| retention.unwrap_or(0))
@@ -46,10 +46,10 @@ pub(crate) fn tombstone_retention(entries: &[ConfigEntry]) -> Option<i64> {
 
 /// The settings that decide which records a topic keeps.
 pub(crate) const RETENTION: [&str; 4] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "retention.bytes",
-    "retention.ms",
+    name::CLEANUP_POLICY,
+    name::DELETE_RETENTION_MS,
+    name::RETENTION_BYTES,
+    name::RETENTION_MS,
 ];
 
 /// Describes the setting, if any, that would make the copy delete records that the original keeps.
@@ -68,7 +68,7 @@ pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Opti
     let name = if gains("compact") || gains("delete") {
         RETENTION[0]
     } else {
-        ["retention.ms", "retention.bytes"]
+        [name::RETENTION_MS, name::RETENTION_BYTES]
             .into_iter()
             .find(is_lower)?
     };
@@ -103,7 +103,7 @@ impl Overrides {
         let overrides = entries.iter().filter_map(|entry| {
             let name = entry.name.as_str();
             let value = entry.value.as_deref()?.trim();
-            let is_known = topic_config(name).is_some_and(|row| row.validate(value).is_ok())
+            let is_known = topic_config(name).is_some_and(|row| row.check(value).is_ok())
                 || [TIMESTAMP_DIFFERENCE, SEGMENT_BYTES].contains(&name);
             let is_copied =
                 is_known && !is_left_out(name, true) && !topic_import::NAMES.contains(&name);
@@ -257,14 +257,16 @@ impl Translated {
         let fitted = match (name, number) {
             // Do not copy an inherited `min.insync.replicas` of 1. Kafka has that default because it suits any
             // replication factor, and copying it would override the target's stricter default.
-            (MIN_ISR, Some(1)) if source != ConfigSource::Topic => return,
-            (MIN_ISR, Some(count)) if count > i64::from(replicas) => replicas.to_string(),
+            (MIN_INSYNC_REPLICAS, Some(1)) if source != ConfigSource::Topic => return,
+            (MIN_INSYNC_REPLICAS, Some(count)) if count > i64::from(replicas) => {
+                replicas.to_string()
+            }
             (SEGMENT_BYTES, Some(bytes)) if bytes < SEGMENT_BYTES_MIN => {
                 SEGMENT_BYTES_MIN.to_string()
             }
             _ => value.to_owned(),
         };
-        let is_valid = topic_config(name).is_some_and(|row| row.validate(&fitted).is_ok());
+        let is_valid = topic_config(name).is_some_and(|row| row.check(&fitted).is_ok());
         if !is_valid || is_left_out(name, can_tier) {
             self.drops_tiering |= name == tiering::ENABLED && registry_topic::is_true(value);
             if source != ConfigSource::Default && !value.is_empty() {
@@ -282,6 +284,22 @@ impl Translated {
 
 fn left_out(name: &str, value: &str) -> String {
     format!("{name}={value} is left out")
+}
+
+/// The first leader epoch of a copy is this far above the source's. The source may keep holding elections for months
+/// during the copy, and its epoch must not overtake the copy's.
+const EPOCH_MARGIN: i32 = 1_000_000;
+const EPOCH_MAX: i32 = 2_000_000_000;
+
+/// Returns the setting for a copy's first leader epoch, given the topic's greatest leader epoch at the source.
+pub(crate) fn first_epoch(source: Option<LeaderEpoch>) -> (String, String) {
+    let epoch = source
+        .map_or(0, LeaderEpoch::get)
+        .saturating_add(EPOCH_MARGIN);
+    (
+        name::IMPORT_LEADER_EPOCH.to_owned(),
+        epoch.min(EPOCH_MAX).to_string(),
+    )
 }
 
 #[cfg(test)]
@@ -326,7 +344,7 @@ mod tests {
     #[test]
     fn unsupported_settings_are_adjusted_or_left_out_and_reported() {
         let entries = [
-            (MIN_ISR, "2", Cluster),
+            (MIN_INSYNC_REPLICAS, "2", Cluster),
             (SEGMENT_BYTES, "1000", Topic),
             ("remote.storage.enable", "true", Topic),
             ("vendor.placement", "x", Topic),
@@ -355,8 +373,8 @@ mod tests {
 
     #[test]
     fn only_a_topics_own_setting_lowers_the_minimum_isr_to_one() {
-        assert_eq!(translated(&[(MIN_ISR, "1", Cluster)], 3).0, "");
-        let own = translated(&[(MIN_ISR, "1", Topic)], 3);
+        assert_eq!(translated(&[(MIN_INSYNC_REPLICAS, "1", Cluster)], 3).0, "");
+        let own = translated(&[(MIN_INSYNC_REPLICAS, "1", Topic)], 3);
         assert_eq!(own.0, "min.insync.replicas=1");
     }
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
+use chronik_config::name;
 use chronik_controller::{registry_topic, tiering, topic_import};
 use chronik_protocol::ApiKey;
-use chronik_types::LeaderEpoch;
 use chronik_types::words::some_of;
 
 use crate::endpoint::Endpoint;
@@ -24,10 +24,6 @@ use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count, identity};
 /// The oldest supported version of Metadata, which Kafka 1.0 added. That release also has all the other requests that a
 /// copy needs.
 const METADATA_MIN: i16 = 5;
-/// The first leader epoch of a copy is this far above the source's. The source may keep holding elections for months
-/// during the copy, and its epoch must not overtake the copy's.
-const EPOCH_MARGIN: i32 = 1_000_000;
-const EPOCH_MAX: i32 = 2_000_000_000;
 
 /// What to do about a topic that has no copy yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -167,9 +163,9 @@ impl Endpoint {
         let (replicas, configs) = defaults.map_err(Error::Target)?;
         let configs_of_tiering = [
             (tiering::ENABLED, "true"),
-            ("cleanup.policy", "delete"),
-            ("local.retention.bytes", "-2"),
-            ("local.retention.ms", "-2"),
+            (name::CLEANUP_POLICY, "delete"),
+            (name::LOCAL_RETENTION_BYTES, "-2"),
+            (name::LOCAL_RETENTION_MS, "-2"),
         ];
         Ok(Defaults {
             can_tier: self.accepts(name, &configs_of_tiering).await?,
@@ -201,7 +197,7 @@ impl Endpoint {
                     .values()
                     .filter_map(|partition| partition.leader_epoch)
                     .max();
-                settings.configs.extend([first_epoch(epoch)]);
+                settings.configs.extend([settings::first_epoch(epoch)]);
 
                 settings.configs.insert(
                     topic_import::SETTINGS.to_owned(),
@@ -219,17 +215,6 @@ impl Endpoint {
         }
         Ok(copies)
     }
-}
-
-/// Returns the setting for a copy's first leader epoch, given the topic's greatest leader epoch at the source.
-pub(crate) fn first_epoch(source: Option<LeaderEpoch>) -> (String, String) {
-    let epoch = source
-        .map_or(0, LeaderEpoch::get)
-        .saturating_add(EPOCH_MARGIN);
-    (
-        topic_import::LEADER_EPOCH.to_owned(),
-        epoch.min(EPOCH_MAX).to_string(),
-    )
 }
 
 impl Defaults {

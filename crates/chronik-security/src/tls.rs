@@ -8,6 +8,7 @@ mod principal_mapping;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_io::sync::Mutex;
 use chronik_io::{Clock, task};
 use chronik_metrics::Scrape;
@@ -250,7 +251,7 @@ impl TlsListener {
     fn load(config: &NodeConfig, name: &str) -> Result<Self, String> {
         let settings = TlsSettings::from_properties(|setting| {
             Some(match setting {
-                "ssl.key.location" => config.tls_text(name, "chronik.ssl.key.location"),
+                "ssl.key.location" => config.tls_text(name, name::SSL_KEY_LOCATION),
                 _ => config.tls_text(name, setting),
             })
         });
@@ -261,7 +262,7 @@ impl TlsListener {
         let context =
             settings.and_then(|settings| TlsContext::new(settings, config.client_auth(name), role));
         let mapping =
-            PrincipalMapping::parse(config.listener_text(name, "ssl.principal.mapping.rules"));
+            PrincipalMapping::parse(config.listener_text(name, name::SSL_PRINCIPAL_MAPPING_RULES));
         Ok(Self {
             name: name.to_owned(),
             mapping: mapping.map_err(|why| format!("ssl.principal.mapping.rules: {why}"))?,

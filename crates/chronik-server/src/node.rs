@@ -27,6 +27,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_io::Env;
 use chronik_io::store::Store;
 use chronik_io::task::{BoxFuture, Owners};
@@ -118,7 +119,7 @@ impl Node {
         // a new cluster is formed. If the setting differs from the metadata, the node only logs a warning.
         let durability = self.broker.image().default_durability();
         let asked = self.broker.config.durability;
-        if self.broker.config.given("chronik.durability").is_some() && asked != durability {
+        if self.broker.config.given(name::DURABILITY).is_some() && asked != durability {
             tracing::warn!(
                 event = "durability_kept",
                 %asked,

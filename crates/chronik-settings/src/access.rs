@@ -2,20 +2,22 @@
 //!
 //! HTTP accepts a password or a token only where a Kafka listener would accept it from the same client.
 
+use chronik_config::name::OIDC_APPLICATION_USERS;
+use chronik_config::{Endpoint, name};
 use chronik_tls::ClientAuth;
 use chronik_types::Principal;
 
-use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::SaslListener;
-use crate::table::oidc::APPLICATION_USERS;
 use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 
-pub(crate) const CLIENT_AUTH: &str = "ssl.client.auth";
+pub(crate) const CLIENT_AUTH: &str = name::SSL_CLIENT_AUTH;
 /// The settings that show that a listener was meant to have TLS.
-pub(crate) const KEY_STORES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
-pub(crate) const TRUST_STORES: [&str; 2] =
-    ["ssl.truststore.location", "ssl.truststore.certificates"];
+pub(crate) const KEY_STORES: [&str; 2] = [name::SSL_KEYSTORE_LOCATION, name::SSL_KEYSTORE_KEY];
+pub(crate) const TRUST_STORES: [&str; 2] = [
+    name::SSL_TRUSTSTORE_LOCATION,
+    name::SSL_TRUSTSTORE_CERTIFICATES,
+];
 
 /// What is known about an HTTP client from its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,7 +105,7 @@ impl NodeConfig {
     /// Whether `chronik.oidc.application.users` allows OAuth tokens with this subject.
     pub fn is_application_user(&self, subject: &str) -> bool {
         let mut names = self
-            .text(APPLICATION_USERS)
+            .text(OIDC_APPLICATION_USERS)
             .split([',', ';'])
             .map(str::trim);
         names.any(|name| name.strip_prefix("User:").unwrap_or(name) == subject)
@@ -131,7 +133,7 @@ impl NodeConfig {
 
     /// The host names under which the HTTP listeners are served. `*` matches any name.
     pub fn http_host_names(&self) -> Vec<String> {
-        let listed = self.text("chronik.console.hosts").split(',').map(str::trim);
+        let listed = self.text(name::CONSOLE_HOSTS).split(',').map(str::trim);
         let advertised = self
             .listeners
             .iter()

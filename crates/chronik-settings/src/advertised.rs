@@ -3,13 +3,12 @@
 //! The stored value overrides the addresses in the broker's registration, listener by listener. Every node reads the
 //! value from the metadata image, so all nodes advertise the same address.
 
+use chronik_config::{Endpoint, name, parse_endpoints};
 use chronik_controller::{AlterConfigOp, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
 
-use crate::endpoint::{Endpoint, parse_endpoints};
-
 /// The setting's name.
-pub const NAME: &str = "advertised.listeners";
+pub const NAME: &str = name::ADVERTISED_LISTENERS;
 
 /// The address that was set at run time for a listener of a broker.
 pub fn dynamic(image: &MetadataImage, node: NodeId, listener: &str) -> Option<Endpoint> {

@@ -1,54 +1,33 @@
 //! The settings of the authorizer.
 
+use chronik_config::name::{ALLOW_EVERYONE_IF_NO_ACL_FOUND, AUTHORIZER_CLASS_NAME, SUPER_USERS};
 use chronik_controller::acl::AuthorizerConfig;
 
 use crate::reader::Reader;
-use crate::setting::{InvalidSetting, Kind, Setting, Source, plain};
+use crate::setting::{InvalidSetting, Source};
 
 pub(crate) const STANDARD_AUTHORIZER: &str =
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-pub(crate) const CLASS_NAME: Setting = plain(
-    "authorizer.class.name",
-    "",
-    Kind::Text,
-    "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs. That is \
-     implied by an admin, and in a cluster that requires ACLs. Empty, every client has full access.",
-);
-
-pub const SUPER_USERS: Setting = plain(
-    "super.users",
-    "",
-    Kind::Text,
-    "Principals that may do everything whatever the ACLs say, separated by semicolons, such as User:admin;User:backup.",
-);
-
-pub(crate) const ALLOW_EVERYONE: Setting = plain(
-    "allow.everyone.if.no.acl.found",
-    "false",
-    Kind::Bool,
-    "Allow every client to use a resource that no ACL covers.",
-);
-
 /// Reads the authorizer's settings. Returns `None` if authorization is off.
 pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, InvalidSetting> {
-    let super_users = AuthorizerConfig::parse_super_users(read.text(SUPER_USERS.name));
+    let super_users = AuthorizerConfig::parse_super_users(read.text(SUPER_USERS));
     let super_users = super_users.map_err(|entry| {
         let problem = format!("{entry:?} is not a principal; write User:NAME;User:OTHER");
-        read.invalid(SUPER_USERS.name, &problem)
+        read.invalid(SUPER_USERS, &problem)
     })?;
-    match read.text(CLASS_NAME.name).trim() {
+    match read.text(AUTHORIZER_CLASS_NAME).trim() {
         "" => Ok(None),
         STANDARD_AUTHORIZER => Ok(Some(AuthorizerConfig {
             super_users,
-            allow_everyone_if_no_acl_found: read.text(ALLOW_EVERYONE.name) == "true",
+            allow_everyone_if_no_acl_found: read.text(ALLOW_EVERYONE_IF_NO_ACL_FOUND) == "true",
         })),
         other => {
             let problem = format!(
                 "{other:?} is not supported, because Chronik loads no Java classes; use {STANDARD_AUTHORIZER} for \
                  Kafka's ACLs"
             );
-            Err(read.invalid(CLASS_NAME.name, &problem))
+            Err(read.invalid(AUTHORIZER_CLASS_NAME, &problem))
         }
     }
 }
@@ -57,7 +36,9 @@ pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, Invali
 /// usually an accident, caused by expanding an unset shell variable. `given` must be sorted by source, with the highest
 /// precedence last.
 pub(crate) fn erased_authorizer(given: &[(String, String, Source)]) -> Option<InvalidSetting> {
-    let mut values = given.iter().filter(|(name, ..)| name == CLASS_NAME.name);
+    let mut values = given
+        .iter()
+        .filter(|(name, ..)| name == AUTHORIZER_CLASS_NAME);
     let (name, value, source) = values.next_back()?;
     let is_erased = *source == Source::Environment
         && value.trim().is_empty()
@@ -78,8 +59,8 @@ mod tests {
     use crate::{NodeConfig, Source};
 
     fn resolve(class: &str, super_users: &str) -> Result<Option<AuthorizerConfig>, String> {
-        let given = [(CLASS_NAME, class), (SUPER_USERS, super_users)];
-        let given = given.map(|(row, value)| (row.name.to_owned(), value.to_owned(), Source::File));
+        let given = [(AUTHORIZER_CLASS_NAME, class), (SUPER_USERS, super_users)];
+        let given = given.map(|(name, value)| (name.to_owned(), value.to_owned(), Source::File));
         let config = NodeConfig::resolve(given).map_err(|problems| problems[0].to_string())?;
         Ok(config.authorizer)
     }

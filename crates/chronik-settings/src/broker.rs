@@ -5,18 +5,16 @@
 
 use std::time::Duration;
 
-use chronik_controller::broker_config::broker_config;
-use chronik_controller::topic_config::Effect;
+use chronik_config::{Key, Setting, Value, broker_config, key, name};
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
 use chronik_types::NodeId;
 
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::ADMIN_USER;
-use crate::setting::Setting;
 
 /// The name of the setting, which is the same for topics and brokers.
-pub const MIN_ISR: &str = "min.insync.replicas";
+pub const MIN_ISR: &str = name::MIN_INSYNC_REPLICAS;
 
 /// A value's text, and where it came from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,17 +89,16 @@ impl<'a> BrokerSettings<'a> {
     /// settings that govern elections, so for these settings only the cluster-wide value applies. For a setting that
     /// deletes data, a safer value of another node comes first.
     pub fn used(self, name: &str) -> impl Iterator<Item = Effective<'a>> + use<'a> {
-        let is_cluster_wide = matches!(name, MIN_ISR | "unclean.leader.election.enable");
+        let is_cluster_wide = matches!(name, MIN_ISR | name::UNCLEAN_LEADER_ELECTION_ENABLE);
         let safest = self.overruling(name).map(|(_, safest)| safest);
         let given = safest.into_iter().chain(self.given(name));
         given.filter(move |found| !is_cluster_wide || found.origin == Origin::Cluster)
     }
 
-    /// Returns the value that applies if `name` is not set. For a setting that the node reads at startup, it is the
-    /// default in Chronik's settings table. For other settings, it is Kafka's default.
+    /// Returns the value that applies if `name` is not set.
     pub fn default(self, name: &str) -> Option<Effective<'a>> {
         let derived = match name {
-            "default.replication.factor" => Some(self.automatic_replication_factor()),
+            name::DEFAULT_REPLICATION_FACTOR => Some(self.automatic_replication_factor()),
             "remote.log.storage.system.enable" if self.config.remote_url.is_some() => Some("true"),
             ADMIN_USER if self.config.given(name).is_none() => {
                 self.config.sasl.admin_user.as_deref()
@@ -112,17 +109,9 @@ impl<'a> BrokerSettings<'a> {
             let origin = Origin::Default;
             return Some(Effective { value, origin });
         }
-        let row = broker_config(name);
-        let ours =
-            Setting::by_name(name).filter(|_| row.is_none_or(|row| row.effect == Effect::AtStart));
-        let value = match ours {
-            Some(setting) if !setting.default.is_empty() => Some(setting.default),
-            // An empty default in Chronik's table means "unset", unless Kafka's default is an empty list too.
-            Some(_) => row
-                .and_then(|row| row.default)
-                .filter(|text| text.is_empty()),
-            None => row.and_then(|row| row.default),
-        };
+        let value = broker_config(name)
+            .or_else(|| Setting::by_name(name))
+            .and_then(Setting::broker_default);
         value.map(|value| Effective {
             value,
             origin: Origin::Default,
@@ -151,106 +140,88 @@ impl<'a> BrokerSettings<'a> {
             .or_else(|| self.default(name))
     }
 
-    /// Returns the rates of this node's replication throttles. Invalid values are skipped, because older releases
-    /// stored them without validation.
+    /// Reads the effective value of a setting. An invalid value is skipped: a release that does not know a setting
+    /// stores it without validation.
+    pub fn get<T: Value>(self, key: &Key<T>) -> T {
+        let safest = self.overruling(key.name).map(|(_, safest)| safest);
+        let texts = safest
+            .into_iter()
+            .chain(self.given(key.name))
+            .map(|found| found.value);
+        key.read(texts.filter(|text| key.is_valid(text)))
+    }
+
+    /// Like [`Self::get`], but returns `None` if the setting is not set.
+    fn get_given<T: Value>(self, key: &Key<T>) -> Option<T> {
+        self.given(key.name).next().map(|_| self.get(key))
+    }
+
+    /// Returns the rates of this node's replication throttles.
     pub fn replication_rates(self) -> ReplicationRates {
-        let rate = |name: &str| {
-            let mut values = self.given(name).chain(self.default(name));
-            values.find_map(|found| found.value.trim().parse::<u64>().ok())
-        };
         ReplicationRates {
-            is_default_for_moves: self
-                .given("chronik.moves.bytes.per.second")
-                .next()
-                .is_none(),
-            leader: rate("leader.replication.throttled.rate"),
-            follower: rate("follower.replication.throttled.rate"),
-            moves: rate("chronik.moves.bytes.per.second").filter(|rate| *rate > 0),
+            is_default_for_moves: self.get_given(&key::MOVES_BYTES_PER_SECOND).is_none(),
+            leader: self.get(&key::LEADER_REPLICATION_THROTTLED_RATE),
+            follower: self.get(&key::FOLLOWER_REPLICATION_THROTTLED_RATE),
+            moves: Some(self.get(&key::MOVES_BYTES_PER_SECOND)).filter(|rate| *rate > 0),
         }
     }
 
     /// The limits for uploads of tiered topics and for reads of evicted records, in bytes per second.
     pub fn tiering_rates(self) -> [Option<u64>; 2] {
-        ["copy", "fetch"].map(|direction| {
-            let name = format!("remote.log.manager.{direction}.max.bytes.per.second");
-            let rate = self.given(&name).next()?.value.trim().parse().ok();
-            rate.filter(|rate| *rate > 0)
-        })
+        [
+            self.get_given(&key::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND),
+            self.get_given(&key::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND),
+        ]
     }
 
-    /// Returns the settings for moving replicas and for automatic rebalancing. Invalid values are skipped, because
-    /// older releases stored them without validation.
+    /// Returns the settings for moving replicas and for automatic rebalancing.
     pub fn moves(self) -> MoveSettings {
         /// The cap on `chronik.auto.rebalance.dead.ms`, about ten years. A much longer duration could overflow when it
         /// is added to an instant.
         const DEAD_MS_MAX: u64 = 10 * 365 * 86_400_000;
-        let values = |name| self.given(name).chain(self.default(name));
-        let positive = |name| {
-            let mut numbers = values(name).filter_map(|found| found.value.trim().parse().ok());
-            numbers.find(|number: &u64| *number > 0).unwrap_or(1)
-        };
-        let auto = values("chronik.auto.rebalance").next();
         MoveSettings {
-            concurrent_max: u32::try_from(positive("chronik.moves.concurrent.max"))
-                .unwrap_or(u32::MAX),
-            auto_rebalance: auto
-                .is_some_and(|found| found.value.trim().eq_ignore_ascii_case("true")),
+            concurrent_max: self.get(&key::MOVES_CONCURRENT_MAX),
+            auto_rebalance: self.get(&key::AUTO_REBALANCE),
             dead_after: Duration::from_millis(
-                positive("chronik.auto.rebalance.dead.ms").min(DEAD_MS_MAX),
+                self.get(&key::AUTO_REBALANCE_DEAD_MS).min(DEAD_MS_MAX),
             ),
         }
     }
 
     /// Returns `chronik.remote.restore.window.ms`, or `None` if nothing may be deleted from the backup.
     pub fn restore_window(self) -> Option<Duration> {
-        let found = self.value("chronik.remote.restore.window.ms")?;
-        let window = Duration::from_millis(found.value.trim().parse().ok()?);
-        Some(window.max(2 * self.config.upload_interval))
+        let millis = self.get(&key::REMOTE_RESTORE_WINDOW_MS).try_into().ok()?;
+        Some(Duration::from_millis(millis).max(2 * self.config.upload_interval))
     }
 
-    /// Returns `chronik.replica.absence.max.ms`. Invalid values are skipped, because older releases stored them without
-    /// validation.
+    /// `chronik.replica.absence.max.ms`
     pub fn replica_absence_max(self) -> Duration {
-        let name = "chronik.replica.absence.max.ms";
-        let mut values = self.given(name).chain(self.default(name));
-        let millis = values.find_map(|found| found.value.trim().parse().ok());
-        Duration::from_millis(millis.unwrap_or(u64::MAX))
+        self.get(&key::REPLICA_ABSENCE_MAX_MS)
     }
 
     /// `chronik.step.aside.enable`
     pub fn may_step_aside(self) -> bool {
-        let found = self.value("chronik.step.aside.enable");
-        found.is_none_or(|found| !found.value.trim().eq_ignore_ascii_case("false"))
+        self.get(&key::STEP_ASIDE_ENABLE)
     }
 
     /// Returns the options for the maintenance of this node's logs. Kafka's validation accepts some unusable values,
-    /// such as a backoff of 0. Each such value is replaced by the nearest usable one.
+    /// such as a backoff of 0. Each such value is replaced by a usable one.
     pub fn log_maintenance(self) -> MaintenanceOptions {
-        let default = MaintenanceOptions::default();
-        let text = |name: &str| self.value(name).map_or("", |found| found.value.trim());
-        let number = |name: &str| text(name).parse::<u64>().ok();
-        let dedupe_bytes = number("log.cleaner.dedupe.buffer.size");
-        let mut dedupe_bytes = dedupe_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-        if self
-            .given("log.cleaner.dedupe.buffer.size")
-            .next()
-            .is_none()
-        {
-            dedupe_bytes = Some(self.config.memory_budget() / 2 + self.config.spare_memory() / 16);
-        }
-        let rate = text("log.cleaner.io.max.bytes.per.second").parse::<f64>();
+        let dedupe_bytes = match self.get_given(&key::LOG_CLEANER_DEDUPE_BUFFER_SIZE) {
+            Some(bytes) => usize::try_from(bytes)
+                .unwrap_or_else(|_| MaintenanceOptions::default().cleaner_dedupe_bytes),
+            None => self.config.memory_budget() / 2 + self.config.spare_memory() / 16,
+        };
         MaintenanceOptions {
-            producer_expiration_ms: number("producer.id.expiration.ms")
-                .unwrap_or(default.producer_expiration_ms),
-            cleaner_dedupe_bytes: dedupe_bytes
-                .map_or(default.cleaner_dedupe_bytes, |bytes| bytes.max(1024)),
+            producer_expiration_ms: self.get(&key::PRODUCER_ID_EXPIRATION_MS),
+            cleaner_dedupe_bytes: dedupe_bytes.max(1024),
             // At least 1 ms, because without a backoff the cleaner would poll for work in a busy loop.
-            cleaner_backoff: number("log.cleaner.backoff.ms")
-                .map_or(default.cleaner_backoff, |ms| {
-                    Duration::from_millis(ms.max(1))
-                }),
-            cleaner_bytes_per_second: rate
-                .map_or(default.cleaner_bytes_per_second, bytes_per_second),
+            cleaner_backoff: self
+                .get(&key::LOG_CLEANER_BACKOFF_MS)
+                .max(Duration::from_millis(1)),
+            cleaner_bytes_per_second: bytes_per_second(
+                self.get(&key::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND),
+            ),
         }
     }
 }

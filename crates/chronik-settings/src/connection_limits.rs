@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use chronik_config::Setting;
 use chronik_controller::ConfigResource;
 use chronik_controller::broker_config::parse_per_ip_overrides;
 
 use crate::broker::BrokerSettings;
 use crate::quotas::{CONNECTIONS, CREATION_RATE, OVERRIDES, PER_IP};
-use crate::setting::Setting;
 
 /// The limits that a new connection on one listener must meet.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,11 +4,14 @@
 
 use std::path::{Path, PathBuf};
 
+use chronik_config::name::{
+    CONSOLE_REGISTRY_PASSWORD, CONSOLE_REGISTRY_PASSWORD_FILE,
+    CONSOLE_REGISTRY_TRUSTSTORE_LOCATION, CONSOLE_REGISTRY_URL, CONSOLE_REGISTRY_USER,
+};
 use chronik_tls::{Store, TlsSettings};
 
 use crate::node_config::NodeConfig;
 use crate::setting::InvalidSetting;
-use crate::table::console::{PASSWORD, PASSWORD_FILE, SETTINGS, TRUSTSTORE, URL, USER};
 
 /// An external schema registry. It has no `Debug`, because it holds a password.
 #[derive(Clone)]
@@ -30,52 +33,83 @@ impl NodeConfig {
     pub fn console_registry(&self) -> Option<ExternalRegistry> {
         let get = |name| self.unmasked(name).filter(|text| !text.is_empty());
         Some(ExternalRegistry {
-            url: get(URL)?.to_owned(),
-            user: get(USER).map(str::to_owned),
-            password: get(PASSWORD).map(str::to_owned),
-            password_file: get(PASSWORD_FILE).map(PathBuf::from),
+            url: get(CONSOLE_REGISTRY_URL)?.to_owned(),
+            user: get(CONSOLE_REGISTRY_USER).map(str::to_owned),
+            password: get(CONSOLE_REGISTRY_PASSWORD).map(str::to_owned),
+            password_file: get(CONSOLE_REGISTRY_PASSWORD_FILE).map(PathBuf::from),
             tls: TlsSettings {
-                truststore: get(TRUSTSTORE).map(|path| Store::File(path.into())),
+                truststore: get(CONSOLE_REGISTRY_TRUSTSTORE_LOCATION)
+                    .map(|path| Store::File(path.into())),
                 ..TlsSettings::default()
             },
         })
     }
 
     pub(crate) fn console_registry_password_file(&self) -> Option<&Path> {
-        let path = self.text(PASSWORD_FILE);
+        let path = self.text(CONSOLE_REGISTRY_PASSWORD_FILE);
         (!path.is_empty()).then(|| Path::new(path))
     }
 
     /// Validates the settings of the external registry. No error quotes the URL, because it may contain a password.
     pub(crate) fn check_console_registry(&self) -> Result<(), InvalidSetting> {
         let refuse = |name, problem: &str| Err(self.invalid(name, problem));
-        let url = self.text(URL);
+        let url = self.text(CONSOLE_REGISTRY_URL);
         if url.is_empty() {
-            return match SETTINGS.iter().find(|row| self.is_set(row.name)) {
-                Some(row) => refuse(row.name, &format!("has no effect without {URL}")),
+            return match [
+                CONSOLE_REGISTRY_USER,
+                CONSOLE_REGISTRY_PASSWORD,
+                CONSOLE_REGISTRY_PASSWORD_FILE,
+                CONSOLE_REGISTRY_TRUSTSTORE_LOCATION,
+            ]
+            .into_iter()
+            .find(|name| self.is_set(name))
+            {
+                Some(name) => refuse(
+                    name,
+                    &format!("has no effect without {CONSOLE_REGISTRY_URL}"),
+                ),
                 None => Ok(()),
             };
         }
         if url.contains('@') {
-            let problem = format!("must not contain a login; set {USER} and {PASSWORD_FILE}");
-            return refuse(URL, &problem);
+            let problem = format!(
+                "must not contain a login; set {CONSOLE_REGISTRY_USER} and {CONSOLE_REGISTRY_PASSWORD_FILE}"
+            );
+            return refuse(CONSOLE_REGISTRY_URL, &problem);
         }
         let rest = url
             .strip_prefix("https://")
             .or_else(|| url.strip_prefix("http://"));
         if rest.is_none_or(|rest| rest.is_empty() || rest.contains([',', ' ', '?', '#'])) {
-            return refuse(URL, "must be one URL, such as https://registry:8081");
+            return refuse(
+                CONSOLE_REGISTRY_URL,
+                "must be one URL, such as https://registry:8081",
+            );
         }
-        if self.is_set(TRUSTSTORE) && !url.starts_with("https://") {
-            return refuse(TRUSTSTORE, &format!("needs an https URL in {URL}"));
+        if self.is_set(CONSOLE_REGISTRY_TRUSTSTORE_LOCATION) && !url.starts_with("https://") {
+            return refuse(
+                CONSOLE_REGISTRY_TRUSTSTORE_LOCATION,
+                &format!("needs an https URL in {CONSOLE_REGISTRY_URL}"),
+            );
         }
-        match [USER, PASSWORD, PASSWORD_FILE].map(|name| self.is_set(name)) {
+        match [
+            CONSOLE_REGISTRY_USER,
+            CONSOLE_REGISTRY_PASSWORD,
+            CONSOLE_REGISTRY_PASSWORD_FILE,
+        ]
+        .map(|name| self.is_set(name))
+        {
             [_, true, true] => refuse(
-                PASSWORD_FILE,
-                &format!("{PASSWORD} is set too; set only one of them"),
+                CONSOLE_REGISTRY_PASSWORD_FILE,
+                &format!("{CONSOLE_REGISTRY_PASSWORD} is set too; set only one of them"),
             ),
-            [true, false, false] => refuse(USER, &format!("needs {PASSWORD} or its file")),
-            [false, true, _] | [false, _, true] => refuse(USER, "must be set with the password"),
+            [true, false, false] => refuse(
+                CONSOLE_REGISTRY_USER,
+                &format!("needs {CONSOLE_REGISTRY_PASSWORD} or its file"),
+            ),
+            [false, true, _] | [false, _, true] => {
+                refuse(CONSOLE_REGISTRY_USER, "must be set with the password")
+            }
             _ => Ok(()),
         }
     }
@@ -94,19 +128,41 @@ mod tests {
 
     #[test]
     fn an_incomplete_external_registry_is_refused_without_showing_its_password() {
-        let url = (URL, "http://registry:8081/api");
+        let url = (CONSOLE_REGISTRY_URL, "http://registry:8081/api");
         for (given, cause) in [
-            (&[(URL, "https://a:hidden@registry")][..], "contain a login"),
-            (&[(URL, "registry:8081")], "must be one URL"),
-            (&[(URL, "http://a,http://b")], "must be one URL"),
-            (&[(PASSWORD, "hidden")], "has no effect without"),
-            (&[url, (USER, "a")], "or its file"),
-            (&[url, (PASSWORD, "hidden")], "must be set with"),
             (
-                &[url, (PASSWORD, "hidden"), (PASSWORD_FILE, "f")],
+                &[(CONSOLE_REGISTRY_URL, "https://a:hidden@registry")][..],
+                "contain a login",
+            ),
+            (
+                &[(CONSOLE_REGISTRY_URL, "registry:8081")],
+                "must be one URL",
+            ),
+            (
+                &[(CONSOLE_REGISTRY_URL, "http://a,http://b")],
+                "must be one URL",
+            ),
+            (
+                &[(CONSOLE_REGISTRY_PASSWORD, "hidden")],
+                "has no effect without",
+            ),
+            (&[url, (CONSOLE_REGISTRY_USER, "a")], "or its file"),
+            (
+                &[url, (CONSOLE_REGISTRY_PASSWORD, "hidden")],
+                "must be set with",
+            ),
+            (
+                &[
+                    url,
+                    (CONSOLE_REGISTRY_PASSWORD, "hidden"),
+                    (CONSOLE_REGISTRY_PASSWORD_FILE, "f"),
+                ],
                 "only one",
             ),
-            (&[url, (TRUSTSTORE, "ca.pem")], "needs an https URL"),
+            (
+                &[url, (CONSOLE_REGISTRY_TRUSTSTORE_LOCATION, "ca.pem")],
+                "needs an https URL",
+            ),
         ] {
             let error = resolve(given).unwrap_err();
             assert!(
@@ -114,11 +170,16 @@ mod tests {
                 "{error}"
             );
         }
-        let config = resolve(&[url, (USER, "a"), (PASSWORD, "hidden")]).unwrap();
+        let config = resolve(&[
+            url,
+            (CONSOLE_REGISTRY_USER, "a"),
+            (CONSOLE_REGISTRY_PASSWORD, "hidden"),
+        ])
+        .unwrap();
         assert_eq!(
             config.console_registry().unwrap().password.unwrap(),
             "hidden"
         );
-        assert_eq!(config.text(PASSWORD), "");
+        assert_eq!(config.text(CONSOLE_REGISTRY_PASSWORD), "");
     }
 }

@@ -1,9 +1,9 @@
 //! Describes the ports of a node and what each requires of a caller, for `chronik security check`.
 
+use chronik_config::{Endpoint, name};
 use chronik_tls::ClientAuth;
 
 use crate::access::HttpClient;
-use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
 use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 
@@ -123,7 +123,7 @@ impl NodeConfig {
         } else {
             login.as_str()
         };
-        let mode = self.text("chronik.console.mode");
+        let mode = self.text(name::CONSOLE_MODE);
         let console_login = match self.oidc() {
             Some(_) if self.http_logins().is_empty() => "single sign-on".to_owned(),
             Some(_) => format!("{login}, or single sign-on"),

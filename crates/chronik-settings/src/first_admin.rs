@@ -1,8 +1,9 @@
 //! Checks that a new cluster with these settings could be administered, for `chronik config check`.
 
+use chronik_config::name::APPLY;
+
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::SaslListener;
-use crate::startup_topics::APPLY;
 
 const REMEDY: &str = "set chronik.admin.password.file, which creates the super user admin";
 
@@ -22,7 +23,7 @@ impl NodeConfig {
         let creates_admin = sasl.admin_password.is_some()
             || sasl.admin_password_file.is_some()
             || sasl.admin_credentials_file.is_some();
-        if creates_admin || !self.join.is_empty() || self.is_set(APPLY.name) {
+        if creates_admin || !self.join.is_empty() || self.is_set(APPLY) {
             return None;
         }
         let needs_stored_user =

@@ -1,16 +1,16 @@
 //! The settings of consumer, share and Streams groups, and the values that apply to one group.
 
-mod table;
-
 use std::collections::BTreeMap;
 
-use chronik_controller::topic_config::list;
+use chronik_config::name::{
+    GROUP_CONSUMER_ASSIGNORS, GROUP_CONSUMER_MIGRATION_POLICY,
+    GROUP_COORDINATOR_REBALANCE_PROTOCOLS,
+};
+use chronik_config::{Kind, SETTINGS, list};
 use chronik_types::GroupProtocol;
 
-pub(crate) use self::table::SETTINGS;
-use self::table::{ASSIGNORS, MIGRATION_POLICY, PROTOCOLS};
 use crate::reader::Reader;
-use crate::setting::{InvalidSetting, Kind};
+use crate::setting::InvalidSetting;
 
 /// A node's settings for the group types whose assignments the coordinator computes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,29 +29,38 @@ pub struct GroupProtocolConfig {
 
 impl GroupProtocolConfig {
     pub(crate) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
-        let (may_upgrade, may_downgrade) = match read.text(MIGRATION_POLICY).to_lowercase().trim() {
+        let (may_upgrade, may_downgrade) = match read
+            .text(GROUP_CONSUMER_MIGRATION_POLICY)
+            .to_lowercase()
+            .trim()
+        {
             "bidirectional" => (true, true),
             "upgrade" => (true, false),
             "downgrade" => (false, true),
             "disabled" => (false, false),
             _ => {
                 let problem = "must be one of bidirectional, upgrade, downgrade, disabled";
-                return Err(read.invalid(MIGRATION_POLICY, problem));
+                return Err(read.invalid(GROUP_CONSUMER_MIGRATION_POLICY, problem));
             }
         };
-        let protocols = read.text(PROTOCOLS).to_lowercase();
+        let protocols = read
+            .text(GROUP_COORDINATOR_REBALANCE_PROTOCOLS)
+            .to_lowercase();
         if !list(&protocols)
             .all(|name| matches!(name, "classic" | "consumer" | "share" | "streams"))
         {
             let problem = "must be a list of classic, consumer, share and streams";
-            return Err(read.invalid(PROTOCOLS, problem));
+            return Err(read.invalid(GROUP_COORDINATOR_REBALANCE_PROTOCOLS, problem));
         }
         let is_enabled = |protocol: &GroupProtocol| {
             *protocol == GroupProtocol::Share
                 || list(&protocols).any(|name| name == protocol.name())
         };
         let mut numbers = BTreeMap::new();
-        for setting in SETTINGS.iter().filter(|setting| setting.kind != Kind::Text) {
+        for setting in SETTINGS
+            .iter()
+            .filter(|row| row.name.starts_with("group.") && matches!(row.kind, Kind::Int(..)))
+        {
             numbers.insert(setting.name.to_owned(), read.parsed(setting.name)?);
         }
         Ok(Self {
@@ -71,12 +80,17 @@ impl GroupProtocolConfig {
 
 fn assignors(read: &Reader<'_>) -> Result<Vec<&'static str>, InvalidSetting> {
     let mut names = Vec::new();
-    for name in list(read.text(ASSIGNORS)) {
+    for name in list(read.text(GROUP_CONSUMER_ASSIGNORS)) {
         match name.trim_start_matches("org.apache.kafka.coordinator.group.assignor.") {
             "uniform" | "UniformAssignor" => names.push("uniform"),
             "range" | "RangeAssignor" => names.push("range"),
             class if class.contains('.') => {}
-            _ => return Err(read.invalid(ASSIGNORS, "must be a list of uniform and range")),
+            _ => {
+                return Err(read.invalid(
+                    GROUP_CONSUMER_ASSIGNORS,
+                    "must be a list of uniform and range",
+                ));
+            }
         }
     }
     if names.is_empty() {
@@ -103,13 +117,24 @@ mod tests {
     fn the_values_of_a_kafka_broker_are_accepted_and_mistakes_are_not() {
         let of = |name, value| resolve(name, value).unwrap().group_protocols;
         let classes = "com.example.Mine, org.apache.kafka.coordinator.group.assignor.RangeAssignor";
-        assert_eq!(of(ASSIGNORS, classes).assignors, ["range"]);
-        assert!(!of(MIGRATION_POLICY, "UPGRADE").may_downgrade);
-        assert_eq!(of(PROTOCOLS, "classic").enabled, [GroupProtocol::Share]);
+        assert_eq!(of(GROUP_CONSUMER_ASSIGNORS, classes).assignors, ["range"]);
+        assert!(!of(GROUP_CONSUMER_MIGRATION_POLICY, "UPGRADE").may_downgrade);
+        assert_eq!(
+            of(GROUP_COORDINATOR_REBALANCE_PROTOCOLS, "classic").enabled,
+            [GroupProtocol::Share]
+        );
         for (name, value, problem) in [
-            (ASSIGNORS, "sticky", "must be a list of uniform and range"),
-            (MIGRATION_POLICY, "both", "must be one of"),
-            (PROTOCOLS, "classic,consumers", "must be a list of"),
+            (
+                GROUP_CONSUMER_ASSIGNORS,
+                "sticky",
+                "must be a list of uniform and range",
+            ),
+            (GROUP_CONSUMER_MIGRATION_POLICY, "both", "must be one of"),
+            (
+                GROUP_COORDINATOR_REBALANCE_PROTOCOLS,
+                "classic,consumers",
+                "must be a list of",
+            ),
         ] {
             assert!(resolve(name, value).unwrap_err().starts_with(problem));
         }
@@ -128,8 +153,11 @@ mod tests {
         });
         testing::apply(&mut image, records.to_vec());
         let values = ["unset", "low", "fits", "high"];
-        let values =
-            values.map(|group| GroupSettingsLookup::new(&image, &config, group).number(NAME));
+        let values = values.map(|group| {
+            GroupSettingsLookup::new(&image, &config, group)
+                .get(&chronik_config::key::SHARE_RECORD_LOCK_DURATION_MS)
+                .as_millis()
+        });
         assert_eq!(values, [2_000, 15_000, 20_000, 60_000]);
     }
 }

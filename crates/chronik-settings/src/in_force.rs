@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use chronik_config::name;
 use chronik_controller::effective_min_isr;
 use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE, TopicName};
 
@@ -67,7 +68,9 @@ impl<'a> InForce<'a> {
         let found = effective(image, config, topic, name)?;
         let text = match (name, found.origin) {
             (MIN_ISR, Origin::Default) => default_min_isr(replicas).into(),
-            ("segment.bytes", Origin::Default | Origin::StaticBroker) => self.capped(found.value),
+            (name::SEGMENT_BYTES, Origin::Default | Origin::StaticBroker) => {
+                self.capped(found.value)
+            }
             _ => found.value.into(),
         };
         let origin = found.origin;
@@ -83,25 +86,27 @@ impl<'a> InForce<'a> {
             .or_else(|| settings.default(name));
         let origin = found.map_or(Origin::Default, |found| found.origin);
         let text = match (name, origin) {
-            ("chronik.durability", _) => {
+            (name::DURABILITY, _) => {
                 let durability = settings.image.default_durability().as_str();
                 return Some(self.of_cluster(name, durability.into()));
             }
             (_, Origin::Broker | Origin::Cluster) => found?.value.into(),
-            ("offsets.topic.num.partitions", _) => return self.partitions(name, CONSUMER_OFFSETS),
-            ("transaction.state.log.num.partitions", _) => {
+            (name::OFFSETS_TOPIC_NUM_PARTITIONS, _) => {
+                return self.partitions(name, CONSUMER_OFFSETS);
+            }
+            (name::TRANSACTION_STATE_LOG_NUM_PARTITIONS, _) => {
                 return self.partitions(name, TRANSACTION_STATE);
             }
             (MIN_ISR, _) => default_min_isr(self.default_replicas()).into(),
-            ("transaction.state.log.min.isr", Origin::Default) => self.transaction_min_isr()?,
-            ("log.cleaner.dedupe.buffer.size", _) => {
+            (name::TRANSACTION_STATE_LOG_MIN_ISR, Origin::Default) => self.transaction_min_isr()?,
+            (name::LOG_CLEANER_DEDUPE_BUFFER_SIZE, _) => {
                 let bytes = settings.log_maintenance().cleaner_dedupe_bytes;
                 bytes.to_string().into()
             }
             (
-                "log.segment.bytes"
-                | "offsets.topic.segment.bytes"
-                | "transaction.state.log.segment.bytes",
+                name::LOG_SEGMENT_BYTES
+                | name::OFFSETS_TOPIC_SEGMENT_BYTES
+                | name::TRANSACTION_STATE_LOG_SEGMENT_BYTES,
                 _,
             ) => self.capped(found?.value),
             _ => match self.adjustments.values.get(name) {
@@ -114,7 +119,7 @@ impl<'a> InForce<'a> {
 
     /// The replication factor of a topic that is created without one.
     pub fn default_replicas(self) -> usize {
-        let found = self.settings.value("default.replication.factor");
+        let found = self.settings.value(name::DEFAULT_REPLICATION_FACTOR);
         found
             .and_then(|found| found.value.parse().ok())
             .unwrap_or(1)

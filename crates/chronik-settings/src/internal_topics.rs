@@ -4,6 +4,7 @@
 //! their own settings, no matter which request creates them. The controller chooses the replication factor, because it
 //! also knows the nodes that have not registered yet.
 
+use chronik_config::name;
 use chronik_controller::CreatableTopic;
 pub use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
@@ -21,9 +22,9 @@ pub fn creatable(name: &str, config: &NodeConfig) -> CreatableTopic {
     let (partitions, mut settings) = match name {
         CONSUMER_OFFSETS => {
             let settings = vec![
-                ("compression.type", "producer".to_owned()),
+                (name::COMPRESSION_TYPE, "producer".to_owned()),
                 (
-                    "segment.bytes",
+                    name::SEGMENT_BYTES,
                     config.groups.offsets_segment_bytes.to_string(),
                 ),
             ];
@@ -31,17 +32,20 @@ pub fn creatable(name: &str, config: &NodeConfig) -> CreatableTopic {
         }
         TRANSACTION_STATE => {
             let mut settings = vec![
-                ("compression.type", "uncompressed".to_owned()),
-                ("segment.bytes", transactions.log_segment_bytes.to_string()),
-                ("unclean.leader.election.enable", "false".to_owned()),
+                (name::COMPRESSION_TYPE, "uncompressed".to_owned()),
+                (
+                    name::SEGMENT_BYTES,
+                    transactions.log_segment_bytes.to_string(),
+                ),
+                (name::UNCLEAN_LEADER_ELECTION_ENABLE, "false".to_owned()),
             ];
             let min_isr = transactions.log_min_isr;
-            settings.extend(min_isr.map(|min| ("min.insync.replicas", min.to_string())));
+            settings.extend(min_isr.map(|min| (name::MIN_INSYNC_REPLICAS, min.to_string())));
             (transactions.log_partitions, settings)
         }
         _ => return topic,
     };
-    settings.insert(0, ("cleanup.policy", "compact".to_owned()));
+    settings.insert(0, (name::CLEANUP_POLICY, "compact".to_owned()));
     CreatableTopic {
         partitions,
         configs: settings

@@ -1,8 +1,6 @@
-//! Every setting of a node in one table: Kafka's name, flag, default, kind and meaning.
+//! The values of settings on a node: its own configuration, and what applies to a broker, a topic or a group.
 //!
-//! The command line, the environment, the TOML file, `chronik config reference` and DescribeConfigs are all derived
-//! from [`SETTINGS`]; nothing else names a setting. Out of scope: reading the environment or files (the binary does
-//! that), and topic settings (see the controller's `topic_config`).
+//! Out of scope: the settings themselves (`chronik-config`), and reading the environment or files.
 
 mod access;
 pub mod advertised;
@@ -10,7 +8,6 @@ pub mod authorization;
 pub mod broker;
 mod connection_limits;
 mod console;
-mod endpoint;
 mod entry_points;
 pub mod features;
 mod first_admin;
@@ -33,37 +30,35 @@ pub mod safest;
 mod session_timing;
 mod setting;
 mod shared_security;
-mod spelling;
 pub mod startup_topics;
-mod table;
 #[cfg(test)]
 mod testing;
 mod tls;
 pub mod topic;
 mod transactions;
 mod unenforced;
-mod voters;
 mod weaknesses;
 
 pub use access::{HttpClient, HttpLogin};
+pub use chronik_config::{
+    ANY_NODE, Endpoint, InvalidEndpoint, Kind, SETTINGS, Setting, Voter, parse_endpoints,
+    plain_value, quota_value, without_unit,
+};
 pub use connection_limits::{ConnectionLimits, SharedLimits};
 pub use console::ExternalRegistry;
-pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use entry_points::EntryPoint;
 pub use first_admin::MissingAdmin;
 pub use group_settings::GroupSettingsLookup;
 pub use groups::GroupProtocolConfig;
-pub use names::{RENAMED, Scope, nearest, without_effect};
+pub use names::{
+    RENAMED, Scope, broker_setting_effect, is_kept_by_cluster, nearest, without_effect,
+};
 pub use node_config::listeners::parse_protocol_map;
 pub use node_config::{GroupConfig, NodeConfig, sasl};
 pub use restrictions::{check_dynamic_restriction, check_unknown_restriction};
 pub use session_timing::SessionTiming;
-pub use setting::{InvalidSetting, Kind, Setting, Source};
+pub use setting::{InvalidSetting, Source};
 pub use shared_security::SharedSetting;
-pub use spelling::{plain_value, quota_value, without_unit};
-pub use table::alerts;
-pub use table::{SETTINGS, broker_setting_effect, is_kept_by_cluster};
 pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, REGISTRY_LISTENER};
 pub use transactions::TransactionConfig;
-pub use voters::{ANY_NODE, Voter};
 pub use weaknesses::Weakness;

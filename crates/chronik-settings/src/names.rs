@@ -1,23 +1,21 @@
 //! Diagnoses setting names: why a setting has no effect in Chronik, what it is called instead, or which name was
 //! probably meant.
 //!
-//! Out of scope: the names themselves, which are in [`crate::table::SETTINGS`] and in Kafka's tables.
+//! Out of scope: the names themselves, which are in `chronik-config`.
 
-use chronik_controller::broker_config::{BROKER_CONFIGS, broker_effect};
-use chronik_controller::group_config::group_effect;
-use chronik_controller::topic_config::{Effect, topic_config};
-
-use crate::setting::Setting;
-use crate::table::{SETTINGS, broker_setting_effect, is_kept_by_cluster};
+use chronik_config::{
+    BROKER_CONFIGS, Effect, SETTINGS, Setting, broker_config, broker_effect, group_config, name,
+    topic_config,
+};
 
 /// Settings whose name in Chronik differs from that in a Kafka broker's file: Kafka's name, Chronik's name, and the
 /// factor by which the value is multiplied. If several of them map to the same setting, the earlier one wins.
 pub const RENAMED: [(&str, &str, i64); 5] = [
-    ("log.retention.minutes", "log.retention.ms", 60_000),
-    ("log.retention.hours", "log.retention.ms", 3_600_000),
-    ("log.roll.hours", "log.roll.ms", 3_600_000),
-    ("log.roll.jitter.hours", "log.roll.jitter.ms", 3_600_000),
-    ("broker.id", "node.id", 1),
+    ("log.retention.minutes", name::LOG_RETENTION_MS, 60_000),
+    ("log.retention.hours", name::LOG_RETENTION_MS, 3_600_000),
+    ("log.roll.hours", name::LOG_ROLL_MS, 3_600_000),
+    ("log.roll.jitter.hours", name::LOG_ROLL_JITTER_MS, 3_600_000),
+    ("broker.id", name::NODE_ID, 1),
 ];
 
 /// The kind of resource that a configuration stored in the cluster belongs to.
@@ -31,11 +29,23 @@ pub enum Scope {
     Group,
 }
 
+/// Describes the effect in Chronik of a Kafka broker setting that has no row in this table. Returns `None` for a name
+/// that Kafka does not have.
+pub fn broker_setting_effect(name: &str) -> Option<&'static str> {
+    broker_effect(name).map(Effect::words)
+}
+
+/// Whether a Kafka broker setting has no row in this table but still has an effect, because the cluster stores it as a
+/// dynamic setting for all brokers.
+pub fn is_kept_by_cluster(name: &str) -> bool {
+    broker_config(name).is_some_and(|row| row.is_cluster_only)
+}
+
 /// Returns why a configuration has no effect although the cluster stores it, or `None` if it has an effect.
 pub fn without_effect(scope: Scope, name: &str) -> Option<String> {
     let effect = match scope {
-        Scope::Topic => topic_config(name)?.effect(),
-        Scope::Group => group_effect(name)?,
+        Scope::Topic => topic_config(name)?.effect,
+        Scope::Group => group_config(name)?.effect,
         Scope::Broker if broker_effect(name).is_none() => return unknown_to_brokers(name),
         Scope::Broker => broker_effect(name)?,
     };

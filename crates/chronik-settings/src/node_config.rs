@@ -9,6 +9,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chronik_config::{Endpoint, Kind, SETTINGS, Setting, Voter, check_secret, key, name, prefixed};
 use chronik_controller::CreatableTopic;
 use chronik_controller::acl::AuthorizerConfig;
 use chronik_controller::protections::Protections;
@@ -17,19 +18,15 @@ use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, CollectBTree, Durability, NodeId, SecurityProtocol};
 
 use super::startup_topics;
-use crate::endpoint::Endpoint;
 use crate::session_timing::SessionTiming;
-use crate::setting::{InvalidSetting, Kind, Setting, Source, check_secret};
-use crate::table::SETTINGS;
+use crate::setting::{InvalidSetting, Source};
 use crate::tls::InternalTls;
 use crate::transactions::TransactionConfig;
-use crate::voters::Voter;
 
 use self::sasl::SaslConfig;
 use super::groups::GroupProtocolConfig;
 use super::names::unknown_to_nodes;
 use super::quotas::QuotaWindows;
-use crate::node_config::listeners::prefixed;
 use crate::reader::Reader;
 
 /// A node's typed and validated settings.
@@ -281,43 +278,43 @@ impl NodeConfig {
         secret: &str,
     ) -> Result<Self, InvalidSetting> {
         let read = Reader(&values);
-        let listeners = read.endpoints("listeners")?;
+        let listeners = read.endpoints(name::LISTENERS)?;
         if listeners.is_empty() {
-            return Err(read.invalid("listeners", "must contain at least one address"));
+            return Err(read.invalid(name::LISTENERS, "must contain at least one address"));
         }
         let mut names: Vec<_> = listeners.iter().map(|l| Setting::scope(&l.name)).collect();
         names.sort();
         if names.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(read.invalid("listeners", "listener names must be unique"));
+            return Err(read.invalid(name::LISTENERS, "listener names must be unique"));
         }
-        let mut advertised = read.endpoints("advertised.listeners")?;
+        let mut advertised = read.endpoints(name::ADVERTISED_LISTENERS)?;
         if let Some(stray) = advertised
             .iter()
             .find(|a| listeners.iter().all(|l| l.name != a.name))
         {
             let text = format!("{} does not match a name in listeners", stray.name);
-            return Err(read.invalid("advertised.listeners", &text));
+            return Err(read.invalid(name::ADVERTISED_LISTENERS, &text));
         }
         if let Some(wild) = advertised.iter().find(|a| a.is_wildcard()) {
             let text = format!("{wild} is a wildcard address, which clients cannot connect to");
-            return Err(read.invalid("advertised.listeners", &text));
+            return Err(read.invalid(name::ADVERTISED_LISTENERS, &text));
         }
-        let http = read.endpoints("chronik.http.listener")?.pop();
-        let idle: i64 = read.parsed("connections.max.idle.ms")?;
-        let node_id = NodeId::new(read.parsed("node.id")?);
+        let http = read.endpoints(name::HTTP_LISTENER)?.pop();
+        let idle: i64 = read.get(&key::CONNECTIONS_MAX_IDLE_MS);
+        let node_id = NodeId::new(read.parsed(name::NODE_ID)?);
         let cluster = read.cluster(node_id, !secret.is_empty(), &listeners, &mut advertised)?;
         let broker_sessions = SessionTiming::read(&read)?;
         Ok(Self {
-            data_dir: PathBuf::from(read.text("log.dirs")),
+            data_dir: PathBuf::from(read.text(name::LOG_DIRS)),
             advertised,
             http,
-            registry: read.endpoints("chronik.registry.listener")?.pop(),
+            registry: read.endpoints(name::REGISTRY_LISTENER)?.pop(),
             internal: Some(cluster.internal),
             internal_advertised: cluster.internal_advertised,
-            internal_tls: read.parsed("chronik.internal.tls")?,
-            http_tls: read.parsed("chronik.http.tls")?,
+            internal_tls: read.parsed(name::INTERNAL_TLS)?,
+            http_tls: read.get(&key::HTTP_TLS),
             voters: cluster.voters,
-            form_with_majority: read.parsed("chronik.form.with.majority")?,
+            form_with_majority: read.get(&key::FORM_WITH_MAJORITY),
             join: cluster.join,
             cluster_secret: secret.into(),
             cluster_secret_file: cluster.secret_file,
@@ -325,75 +322,66 @@ impl NodeConfig {
             file_with_secrets: None,
             sasl: SaslConfig::default(),
             node_id,
-            rack: Some(read.text("broker.rack").to_owned()).filter(|rack| !rack.is_empty()),
-            read_by_rack: !read.text("replica.selector.class").is_empty(),
-            durability: read.parsed("chronik.durability")?,
-            num_partitions: read.parsed("num.partitions")?,
-            default_replication_factor: read.optional("default.replication.factor")?,
+            rack: Some(read.text(name::BROKER_RACK).to_owned()).filter(|rack| !rack.is_empty()),
+            read_by_rack: !read.text(name::REPLICA_SELECTOR_CLASS).is_empty(),
+            durability: read.parsed(name::DURABILITY)?,
+            num_partitions: read.get(&key::NUM_PARTITIONS),
+            default_replication_factor: read.get(&key::DEFAULT_REPLICATION_FACTOR),
             broker_sessions,
-            quorum_round_trip_max: read.millis("chronik.quorum.round.trip.max.ms")?,
+            quorum_round_trip_max: read.get(&key::QUORUM_ROUND_TRIP_MAX_MS),
             // At least two session timeouts, so that the session of a previous process with this node's id can expire
             // first.
             registration_timeout: read
-                .millis("initial.broker.registration.timeout.ms")?
+                .get(&key::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS)
                 .max(broker_sessions.timeout * 2),
-            replica_lag_max: read.millis("replica.lag.time.max.ms")?,
-            high_watermark_interval: read
-                .millis("replica.high.watermark.checkpoint.interval.ms")?,
-            leader_balance: read.parsed("auto.leader.rebalance.enable")?,
+            replica_lag_max: read.get(&key::REPLICA_LAG_TIME_MAX_MS),
+            high_watermark_interval: read.get(&key::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS),
+            leader_balance: read.get(&key::AUTO_LEADER_REBALANCE_ENABLE),
             leader_balance_interval: Duration::from_secs(
-                read.parsed("leader.imbalance.check.interval.seconds")?,
+                read.parsed(name::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS)?,
             ),
             authorizer: super::authorization::read(&read)?,
             protections: Protections::default(),
-            auto_create_topics: read.parsed("auto.create.topics.enable")?,
-            startup_topics: startup_topics::parse(read.text(startup_topics::SETTING.name))
-                .map_err(|why| read.invalid(startup_topics::SETTING.name, &why))?,
-            delete_topic: read.parsed("delete.topic.enable")?,
-            retention_check_interval: Duration::from_millis(
-                read.parsed("log.retention.check.interval.ms")?,
-            ),
-            producer_check_interval: Duration::from_millis(
-                read.parsed("producer.id.expiration.check.interval.ms")?,
-            ),
-            partitions_per_node_max: read.parsed("chronik.partitions.per.node.max")?,
-            socket_receive_bytes: usize::try_from(
-                read.parsed::<i64>("socket.receive.buffer.bytes")?,
-            )
-            .ok()
-            .filter(|bytes| *bytes > 0),
-            request_bytes_max: read.parsed("socket.request.max.bytes")?,
+            auto_create_topics: read.get(&key::AUTO_CREATE_TOPICS_ENABLE),
+            startup_topics: startup_topics::parse(read.text(name::CREATE_TOPICS))
+                .map_err(|why| read.invalid(name::CREATE_TOPICS, &why))?,
+            delete_topic: read.get(&key::DELETE_TOPIC_ENABLE),
+            retention_check_interval: read.get(&key::LOG_RETENTION_CHECK_INTERVAL_MS),
+            producer_check_interval: read.get(&key::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS),
+            partitions_per_node_max: read.get(&key::PARTITIONS_PER_NODE_MAX),
+            socket_receive_bytes: usize::try_from(read.get(&key::SOCKET_RECEIVE_BUFFER_BYTES))
+                .ok()
+                .filter(|bytes| *bytes > 0),
+            request_bytes_max: read.get(&key::SOCKET_REQUEST_MAX_BYTES),
             connection_idle_max: u64::try_from(idle).ok().map(Duration::from_millis),
-            fetch_bytes_max: read.parsed("fetch.max.bytes")?,
-            fetch_sessions_max: read.parsed("max.incremental.fetch.session.cache.slots")?,
+            fetch_bytes_max: read.get(&key::FETCH_MAX_BYTES),
+            fetch_sessions_max: read.get(&key::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS),
             groups: read.groups()?,
             group_protocols: GroupProtocolConfig::read(&read)?,
-            telemetry_bytes_max: read.parsed("telemetry.max.bytes")?,
+            telemetry_bytes_max: read.get(&key::TELEMETRY_MAX_BYTES),
             transactions: TransactionConfig::read(&read)?,
-            memory_budget_bytes: Some(read.parsed("chronik.memory.budget.bytes")?)
+            memory_budget_bytes: Some(read.get(&key::MEMORY_BUDGET_BYTES))
                 .filter(|bytes| *bytes > 0),
-            produce_pipeline_max: read.parsed("chronik.produce.pipeline.max")?,
-            table_wait_max: read.millis("chronik.table.wait.max.ms")?,
-            old_reads_bytes_per_second: read.optional("chronik.old.reads.bytes.per.second")?,
-            remote_url: read.store_url("chronik.remote.url")?,
+            produce_pipeline_max: read.get(&key::PRODUCE_PIPELINE_MAX),
+            table_wait_max: read.get(&key::TABLE_WAIT_MAX_MS),
+            old_reads_bytes_per_second: read.get(&key::OLD_READS_BYTES_PER_SECOND),
+            remote_url: read.store_url(name::REMOTE_URL)?,
             table_url: read.table_url()?,
-            table_writers: read.parsed("chronik.table.writers")?,
-            remote_instance_credentials: read.parsed("chronik.remote.instance.credentials")?,
-            upload_interval: read.millis("chronik.remote.upload.interval.ms")?,
+            table_writers: read.get(&key::TABLE_WRITERS),
+            remote_instance_credentials: read.get(&key::REMOTE_INSTANCE_CREDENTIALS),
+            upload_interval: read.get(&key::REMOTE_UPLOAD_INTERVAL_MS),
             backup_sizes: None,
-            scrub_bytes_per_second: read.parsed("chronik.scrub.bytes.per.second")?,
-            scrub_interval: read.millis("chronik.scrub.interval.ms")?,
-            journal_file_bytes: read.parsed("chronik.journal.file.bytes")?,
-            journal_files_max: read.parsed("chronik.journal.files.max")?,
+            scrub_bytes_per_second: read.get(&key::SCRUB_BYTES_PER_SECOND),
+            scrub_interval: read.get(&key::SCRUB_INTERVAL_MS),
+            journal_file_bytes: read.get(&key::JOURNAL_FILE_BYTES),
+            journal_files_max: read.get(&key::JOURNAL_FILES_MAX),
             quota_windows: read.quota_windows()?,
-            journal_bypass_bytes: Some(read.parsed("chronik.journal.bypass.bytes")?)
+            journal_bypass_bytes: Some(read.get(&key::JOURNAL_BYPASS_BYTES))
                 .filter(|bytes| *bytes > 0),
             journal_burst_bytes: read.journal_burst_bytes()?,
-            journal_burst_bytes_per_second: read
-                .parsed("chronik.journal.burst.min.bytes.per.second")?,
-            checkpoint_bytes_max: read.parsed("chronik.checkpoint.max.bytes")?,
-            disk_reserve_bytes: Some(read.parsed("chronik.disk.reserve.bytes")?)
-                .filter(|bytes| *bytes > 0),
+            journal_burst_bytes_per_second: read.get(&key::JOURNAL_BURST_MIN_BYTES_PER_SECOND),
+            checkpoint_bytes_max: read.get(&key::CHECKPOINT_MAX_BYTES),
+            disk_reserve_bytes: Some(read.get(&key::DISK_RESERVE_BYTES)).filter(|bytes| *bytes > 0),
             metadata_snapshots: SnapshotLimits::default(),
             open_files_max: None,
             initial_level: ChronikVersion::NEWEST,
@@ -488,7 +476,7 @@ impl Reader<'_> {
         }
         let url = self.text(name).parse::<StoreUrl>();
         let url = url.map_err(|problem| self.invalid(name, &problem))?;
-        if url.is_within(self.text("log.dirs").as_ref()) {
+        if url.is_within(self.text(name::LOG_DIRS).as_ref()) {
             Err(self.invalid(name, "must be outside the data directory"))
         } else {
             Ok(Some(url))
@@ -496,12 +484,12 @@ impl Reader<'_> {
     }
 
     fn table_url(&self) -> Result<Option<StoreUrl>, InvalidSetting> {
-        const NAME: &str = "chronik.table.url";
+        const NAME: &str = name::TABLE_URL;
         let Some(url) = self.store_url(NAME)? else {
             return Ok(None);
         };
-        let data = std::path::absolute(self.text("log.dirs")).map(StoreUrl::Directory);
-        let problem = match self.store_url("chronik.remote.url")? {
+        let data = std::path::absolute(self.text(name::LOG_DIRS)).map(StoreUrl::Directory);
+        let problem = match self.store_url(name::REMOTE_URL)? {
             Some(backup) if backup.overlaps(&url) => {
                 "must not overlap chronik.remote.url: any reader of the tables could read the backup, with all \
                  topics and credentials"
@@ -520,12 +508,12 @@ impl Reader<'_> {
     /// Reads `chronik.journal.burst.bytes`. Its default does not apply if an operator has set the journal's location or
     /// size.
     fn journal_burst_bytes(&self) -> Result<Option<u64>, InvalidSetting> {
-        const NAME: &str = "chronik.journal.burst.bytes";
+        const NAME: &str = name::JOURNAL_BURST_BYTES;
         let others = [
-            "chronik.journal.dir",
-            "chronik.journal.file.bytes",
-            "chronik.journal.files.max",
-            "chronik.checkpoint.max.bytes",
+            name::JOURNAL_DIR,
+            name::JOURNAL_FILE_BYTES,
+            name::JOURNAL_FILES_MAX,
+            name::CHECKPOINT_MAX_BYTES,
         ];
         let is_set = |name| self.is_given(name) && !self.text(name).is_empty();
         let yields = !is_set(NAME) && others.into_iter().any(is_set);
@@ -533,18 +521,18 @@ impl Reader<'_> {
     }
 
     fn groups(&self) -> Result<GroupConfig, InvalidSetting> {
-        let minutes: u64 = self.parsed("offsets.retention.minutes")?;
+        let minutes: u64 = self.parsed(name::OFFSETS_RETENTION_MINUTES)?;
         Ok(GroupConfig {
-            offsets_partitions: self.parsed("offsets.topic.num.partitions")?,
-            offsets_replication_factor: self.parsed("offsets.topic.replication.factor")?,
-            offsets_segment_bytes: self.parsed("offsets.topic.segment.bytes")?,
+            offsets_partitions: self.get(&key::OFFSETS_TOPIC_NUM_PARTITIONS),
+            offsets_replication_factor: self.get(&key::OFFSETS_TOPIC_REPLICATION_FACTOR),
+            offsets_segment_bytes: self.get(&key::OFFSETS_TOPIC_SEGMENT_BYTES),
             offsets_retention: Duration::from_secs(minutes * 60),
-            offsets_retention_check: self.millis("offsets.retention.check.interval.ms")?,
-            offset_metadata_bytes_max: self.parsed("offset.metadata.max.bytes")?,
-            initial_rebalance_delay: self.millis("group.initial.rebalance.delay.ms")?,
-            session_timeout_min: self.millis("group.min.session.timeout.ms")?,
-            session_timeout_max: self.millis("group.max.session.timeout.ms")?,
-            size_max: self.parsed("group.max.size")?,
+            offsets_retention_check: self.get(&key::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
+            offset_metadata_bytes_max: self.get(&key::OFFSET_METADATA_MAX_BYTES),
+            initial_rebalance_delay: self.get(&key::GROUP_INITIAL_REBALANCE_DELAY_MS),
+            session_timeout_min: self.get(&key::GROUP_MIN_SESSION_TIMEOUT_MS),
+            session_timeout_max: self.get(&key::GROUP_MAX_SESSION_TIMEOUT_MS),
+            size_max: self.get(&key::GROUP_MAX_SIZE),
         })
     }
 }

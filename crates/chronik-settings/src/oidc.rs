@@ -5,13 +5,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chronik_config::name;
+use chronik_config::name::OIDC_ISSUER;
 use chronik_controller::SecretBytes;
 use chronik_tls::{Store, TlsSettings};
 
 use crate::node_config::{NodeConfig, sasl};
 use crate::setting::InvalidSetting;
-use crate::table::oidc as row;
-pub use crate::table::oidc::{DEFAULT_CLI_CLIENT, ISSUER};
+
+/// The default OIDC client id with which `chronik login` requests tokens.
+pub const DEFAULT_CLI_CLIENT: &str = "chronik-cli";
 
 /// `chronik.oidc.*`, with the defaults resolved.
 #[derive(Clone)]
@@ -60,35 +63,42 @@ impl NodeConfig {
     /// Returns the settings of single sign-on, or `None` if it is off.
     pub fn oidc(&self) -> Option<OidcConfig> {
         let get = |name| Some(self.text(name).trim()).filter(|text| !text.is_empty());
-        let issuer = get(ISSUER)?;
+        let issuer = get(OIDC_ISSUER)?;
         Some(OidcConfig {
             issuer: issuer.to_owned(),
-            client_id: get(row::CLIENT_ID)?.to_owned(),
-            client_secret: match get(row::SECRET_FILE) {
+            client_id: get(name::OIDC_CLIENT_ID)?.to_owned(),
+            client_secret: match get(name::OIDC_CLIENT_SECRET_FILE) {
                 Some(path) => ClientSecret::File(path.into()),
-                None => ClientSecret::Value(SecretBytes(self.unmasked(row::SECRET)?.into())),
+                None => ClientSecret::Value(SecretBytes(
+                    self.unmasked(name::OIDC_CLIENT_SECRET)?.into(),
+                )),
             },
-            console_url: get(row::CONSOLE_URL)
+            console_url: get(name::OIDC_CONSOLE_URL)
                 .and_then(BaseUrl::parse)
                 .map(|url| url.canonical())
                 .unwrap_or_default(),
-            provider_name: get(row::PROVIDER_NAME)
+            provider_name: get(name::OIDC_PROVIDER_NAME)
                 .unwrap_or(BaseUrl::parse(issuer)?.host)
                 .to_owned(),
-            scope: get(row::SCOPE).map(str::to_owned),
-            name_claim: get(row::NAME_CLAIM)?.to_owned(),
-            groups_claim: get(row::GROUPS_CLAIM)
+            scope: get(name::OIDC_SCOPE).map(str::to_owned),
+            name_claim: get(name::OIDC_NAME_CLAIM)?.to_owned(),
+            groups_claim: get(name::OIDC_GROUPS_CLAIM)
                 .or_else(|| get(sasl::GROUPS_CLAIM))
                 .unwrap_or("groups")
                 .to_owned(),
-            cli_client_id: get(row::CLI_CLIENT_ID)?.to_owned(),
-            login_parameters: get(row::LOGIN_PARAMETERS).unwrap_or_default().to_owned(),
+            cli_client_id: get(name::OIDC_CLI_CLIENT_ID)?.to_owned(),
+            login_parameters: get(name::OIDC_LOGIN_PARAMETERS)
+                .unwrap_or_default()
+                .to_owned(),
             tls: TlsSettings {
-                truststore: get(row::TRUSTSTORE).map(|path| Store::File(path.into())),
+                truststore: get(name::OIDC_TRUSTSTORE_LOCATION)
+                    .map(|path| Store::File(path.into())),
                 ..TlsSettings::default()
             },
-            refresh_interval: Duration::from_millis(get(row::REFRESH_INTERVAL)?.parse().ok()?),
-            clock_skew_ms: get("sasl.oauthbearer.clock.skew.seconds")?
+            refresh_interval: Duration::from_millis(
+                get(name::OIDC_REFRESH_INTERVAL_MS)?.parse().ok()?,
+            ),
+            clock_skew_ms: get(name::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS)?
                 .parse::<i64>()
                 .ok()?
                 * 1000,
@@ -96,14 +106,14 @@ impl NodeConfig {
     }
 
     pub(crate) fn oidc_console_host(&self) -> Option<&str> {
-        BaseUrl::parse(self.text(row::CONSOLE_URL)).map(|url| url.host)
+        BaseUrl::parse(self.text(name::OIDC_CONSOLE_URL)).map(|url| url.host)
     }
 
     /// This check is separate from the others, because the cluster's protections can turn the authorizer on.
     pub(crate) fn check_oidc_authorizer(&self) -> Result<(), InvalidSetting> {
-        if self.authorizer.is_none() && !self.text(ISSUER).trim().is_empty() {
+        if self.authorizer.is_none() && !self.text(OIDC_ISSUER).trim().is_empty() {
             let problem = "needs authorizer.class.name, or every account at the provider would have full access";
-            return Err(self.invalid(ISSUER, problem));
+            return Err(self.invalid(OIDC_ISSUER, problem));
         }
         Ok(())
     }
@@ -111,29 +121,33 @@ impl NodeConfig {
     pub(crate) fn check_oidc(&self) -> Result<(), InvalidSetting> {
         let refuse = |name, problem: &str| Err(self.invalid(name, problem));
         let is_blank = |name: &&str| self.text(name).trim().is_empty();
-        if is_blank(&ISSUER) {
+        if is_blank(&OIDC_ISSUER) {
             return match [
-                row::CLIENT_ID,
-                row::SECRET,
-                row::SECRET_FILE,
-                row::CONSOLE_URL,
+                name::OIDC_CLIENT_ID,
+                name::OIDC_CLIENT_SECRET,
+                name::OIDC_CLIENT_SECRET_FILE,
+                name::OIDC_CONSOLE_URL,
             ]
             .into_iter()
             .find(|name| self.is_set(name))
             {
-                Some(name) => refuse(name, &format!("has no effect without {ISSUER}")),
+                Some(name) => refuse(name, &format!("has no effect without {OIDC_ISSUER}")),
                 None => Ok(()),
             };
         }
-        if let Some(name) = [row::CLIENT_ID, row::NAME_CLAIM, row::CLI_CLIENT_ID]
-            .into_iter()
-            .find(is_blank)
+        if let Some(name) = [
+            name::OIDC_CLIENT_ID,
+            name::OIDC_NAME_CLAIM,
+            name::OIDC_CLI_CLIENT_ID,
+        ]
+        .into_iter()
+        .find(is_blank)
         {
-            return refuse(name, &format!("is required, because {ISSUER} is set"));
+            return refuse(name, &format!("is required, because {OIDC_ISSUER} is set"));
         }
         for (name, excess) in [
-            (ISSUER, "/.well-known/openid-configuration"),
-            (row::CONSOLE_URL, "/oidc-callback"),
+            (OIDC_ISSUER, "/.well-known/openid-configuration"),
+            (name::OIDC_CONSOLE_URL, "/oidc-callback"),
         ] {
             match BaseUrl::parse(self.text(name)) {
                 None if is_blank(&name) => {}
@@ -149,17 +163,27 @@ impl NodeConfig {
                 Some(_) => {}
             }
         }
-        match (self.is_set(row::SECRET), !is_blank(&row::SECRET_FILE)) {
+        match (
+            self.is_set(name::OIDC_CLIENT_SECRET),
+            !is_blank(&name::OIDC_CLIENT_SECRET_FILE),
+        ) {
             (true, true) => refuse(
-                row::SECRET_FILE,
-                &format!("{} is set too; set only one of them", row::SECRET),
+                name::OIDC_CLIENT_SECRET_FILE,
+                &format!(
+                    "{} is set too; set only one of them",
+                    name::OIDC_CLIENT_SECRET
+                ),
             ),
             (false, false) => refuse(
-                row::CLIENT_ID,
-                &format!("needs {} or {}", row::SECRET, row::SECRET_FILE),
+                name::OIDC_CLIENT_ID,
+                &format!(
+                    "needs {} or {}",
+                    name::OIDC_CLIENT_SECRET,
+                    name::OIDC_CLIENT_SECRET_FILE
+                ),
             ),
             _ if !self.sasl.is_http_login_required => refuse(
-                ISSUER,
+                OIDC_ISSUER,
                 "needs a listener with SASL or required client certificates; without one, the console asks for \
                  no login",
             ),

@@ -4,6 +4,7 @@
 //! A node refuses them. The exceptions are two secrets of a node that already belongs to a cluster, which it reports:
 //! the admin's password, from which no admin is created, and the cluster secret, which takes a rotation to change.
 
+use chronik_config::name;
 use chronik_io::text::{decode_secret, is_placeholder};
 
 use crate::node_config::NodeConfig;
@@ -24,9 +25,9 @@ impl PlaceholderSecret {
 
     fn cause(self) -> String {
         let name = match self {
-            Self::AdminPassword => "chronik.admin.password",
-            Self::ClusterSecret => "chronik.cluster.secret",
-            Self::TokenKey => "delegation.token.secret.key",
+            Self::AdminPassword => name::ADMIN_PASSWORD,
+            Self::ClusterSecret => name::CLUSTER_SECRET,
+            Self::TokenKey => name::DELEGATION_TOKEN_SECRET_KEY,
             Self::PlainPassword => "a password in sasl.jaas.config",
         };
         format!("{name} is an unexpanded placeholder such as ${{NAME}}, which anyone can guess")

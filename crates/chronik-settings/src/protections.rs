@@ -4,12 +4,13 @@
 //! settings that only the operator knows, so a node without them does not start. Out of scope: finding the cluster's
 //! protections (`chronik-server`: `node/protections.rs`).
 
+use chronik_config::name::AUTHORIZER_CLASS_NAME;
 use chronik_controller::protections::{Protection, Protections};
 use chronik_tls::ClientAuth;
 use chronik_variants::BrokenVariant;
 
 use crate::access::{KEY_STORES, TRUST_STORES};
-use crate::authorization::{self, CLASS_NAME, STANDARD_AUTHORIZER};
+use crate::authorization::{self, STANDARD_AUTHORIZER};
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::PLAINTEXT_LOGINS;
 use crate::reader::Reader;
@@ -26,7 +27,7 @@ impl NodeConfig {
         // Without a login, no client could be the admin, and ACLs would lock everyone out.
         let has_admin = self.sasl.admin_user.is_some() && self.sasl.is_http_login_required;
         if (required.has(Protection::Acls) || (has_secure_defaults && has_admin))
-            && self.infer(CLASS_NAME.name, STANDARD_AUTHORIZER)
+            && self.infer(AUTHORIZER_CLASS_NAME, STANDARD_AUTHORIZER)
         {
             let authorizer = authorization::read(&Reader(&self.values));
             self.authorizer = authorizer.map_err(|error| error.to_string())?;
@@ -98,7 +99,7 @@ impl NodeConfig {
     /// The settings that [`Self::protect`] has turned on.
     pub fn inferred_settings(&self) -> Vec<&'static str> {
         let settings = [
-            (CLASS_NAME.name, self.authorizer.is_some()),
+            (AUTHORIZER_CLASS_NAME, self.authorizer.is_some()),
             (INTERNAL_TLS, self.internal_tls != InternalTls::Off),
             (HTTP_TLS, self.http_tls),
         ];

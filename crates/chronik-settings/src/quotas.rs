@@ -1,75 +1,17 @@
-//! The settings of client quotas and connection limits: their rows in the settings table, and their typed values.
+//! The settings of client quotas and connection limits.
 
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_controller::broker_config::check_per_ip_limits;
 
 use crate::reader::Reader;
-use crate::setting::{InvalidSetting, Kind, Setting, plain};
+use crate::setting::InvalidSetting;
 
-pub(crate) const CONNECTIONS: &str = "max.connections";
-pub(crate) const CREATION_RATE: &str = "max.connection.creation.rate";
-pub(crate) const PER_IP: &str = "max.connections.per.ip";
-pub(crate) const OVERRIDES: &str = "max.connections.per.ip.overrides";
-
-pub(crate) const UNLIMITED: &str = "2147483647";
-const LIMIT: Kind = Kind::Int(0, i32::MAX as i64);
-const SAMPLES: Kind = Kind::Int(1, 1000);
-const SECONDS: Kind = Kind::Int(1, 3600);
-
-pub(crate) const SETTINGS: &[Setting] = &[
-    plain(
-        CONNECTIONS,
-        UNLIMITED,
-        LIMIT,
-        "Maximum number of client connections of a node; further clients wait. With the prefix listener.name.NAME. \
-         it is a further limit for one listener.",
-    ),
-    plain(
-        CREATION_RATE,
-        UNLIMITED,
-        LIMIT,
-        "Maximum number of new client connections per second; beyond it, each is delayed by up to a second. With the \
-         prefix listener.name.NAME. it is a further limit for one listener.",
-    ),
-    plain(
-        PER_IP,
-        UNLIMITED,
-        LIMIT,
-        "Maximum number of client connections from one IP address; further ones are closed. 0 admits only the \
-         addresses in max.connections.per.ip.overrides.",
-    ),
-    plain(
-        OVERRIDES,
-        "",
-        Kind::Text,
-        "Comma-separated ADDRESS:COUNT pairs that replace max.connections.per.ip for single IP addresses.",
-    ),
-    plain(
-        "quota.window.num",
-        "11",
-        SAMPLES,
-        "Number of samples for client quotas.",
-    ),
-    plain(
-        "quota.window.size.seconds",
-        "1",
-        SECONDS,
-        "Length of a sample for client quotas, in seconds.",
-    ),
-    plain(
-        "controller.quota.window.num",
-        "11",
-        SAMPLES,
-        "Number of samples for controller mutation quotas.",
-    ),
-    plain(
-        "controller.quota.window.size.seconds",
-        "1",
-        SECONDS,
-        "Length of a sample for controller mutation quotas, in seconds.",
-    ),
-];
+pub(crate) const CONNECTIONS: &str = name::MAX_CONNECTIONS;
+pub(crate) const CREATION_RATE: &str = name::MAX_CONNECTION_CREATION_RATE;
+pub(crate) const PER_IP: &str = name::MAX_CONNECTIONS_PER_IP;
+pub(crate) const OVERRIDES: &str = name::MAX_CONNECTIONS_PER_IP_OVERRIDES;
 
 /// The periods over which quotas are measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

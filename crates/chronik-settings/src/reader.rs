@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::time::Duration;
 
-use crate::endpoint::{Endpoint, parse_endpoints};
+use chronik_config::{Endpoint, Key, Value, parse_endpoints};
+
 use crate::setting::{InvalidSetting, Source};
 
 pub(crate) struct Reader<'a>(pub(crate) &'a BTreeMap<String, (String, Source)>);
@@ -22,27 +22,19 @@ impl Reader<'_> {
         }
     }
 
+    pub(crate) fn get<T: Value>(&self, key: &Key<T>) -> T {
+        key.read([self.text(key.name)])
+    }
+
     pub(crate) fn parsed<T: FromStr>(&self, name: &str) -> Result<T, InvalidSetting> {
         let text = self.text(name);
         text.parse()
             .map_err(|_| self.invalid(name, &format!("cannot parse {text:?}")))
     }
 
-    pub(crate) fn millis(&self, name: &str) -> Result<Duration, InvalidSetting> {
-        self.parsed(name).map(Duration::from_millis)
-    }
-
     pub(crate) fn is_given(&self, name: &str) -> bool {
         let value = self.0.get(name);
         value.is_some_and(|(_, source)| *source != Source::Default)
-    }
-
-    /// Parses a setting, or returns `None` if its text is empty.
-    pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidSetting> {
-        match self.text(name) {
-            "" => Ok(None),
-            _ => self.parsed(name).map(Some),
-        }
     }
 
     pub(crate) fn endpoints(&self, name: &str) -> Result<Vec<Endpoint>, InvalidSetting> {

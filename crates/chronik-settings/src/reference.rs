@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller::broker_config::{BROKER_CONFIGS, broker_config, is_listed_only_when_set};
-use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
-use chronik_controller::topic_config::{Effect, TOPIC_CONFIGS};
+use chronik_config::{
+    BROKER_CONFIGS, CLIENT_METRICS_CONFIGS, Effect, GROUP_CONFIGS, Kind, SETTINGS, Setting,
+    TOPIC_CONFIGS, broker_config, is_listed_only_when_set, subjects,
+};
 
-use crate::setting::{Kind, Setting};
-use crate::table::{SETTINGS, is_kept_by_cluster};
+use crate::names::is_kept_by_cluster;
 
 const INTRODUCTION: &str = r#"# Configuration reference
 
@@ -41,7 +41,7 @@ log.retention.ms = "7d"
 | boolean, or one of several words | any case |
 | path | `~` is the home directory; variables such as `$HOME` are rejected |
 
-Units also work in `chronik config set` and `chronik topic`. Kafka's `log.retention.minutes`, `log.retention.hours`,
+Units work wherever a value is set, also through Kafka's tools. Kafka's `log.retention.minutes`, `log.retention.hours`,
 `log.roll.hours`, `log.roll.jitter.hours`, `log.dir` and `broker.id` are aliases; within one source, the smaller unit wins.
 A listener can have its own `ssl.*` and `sasl.*` values: prefix the name with `listener.name.LISTENER.`, or the variable with
 `CHRONIK_LISTENER_NAME_LISTENER_`. `chronik start --set NAME=VALUE` sets any setting except a secret, because other users can read a
@@ -84,80 +84,25 @@ const KAFKA_DEFAULTS: &[(&str, &str)] = &[
     ("transaction.state.log.min.isr", "`2`"),
 ];
 
-const CLUSTER: &str = "Node, listeners and cluster membership";
-const REPLICATION: &str = "Replication, failover and leader election";
-const LOGS: &str = "Topic defaults, retention and compaction";
-const GROUPS: &str = "Groups and offsets";
-const TRANSACTIONS: &str = "Transactions";
-const SECURITY: &str = "Security";
-const RESOURCES: &str = "Connections, memory, disk and throttles";
-
-/// The heading under which a node setting is listed.
-fn heading(name: &str) -> &'static str {
-    let has_flag = Setting::by_name(name).is_some_and(|setting| setting.flag.is_some());
-    let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
-    if starts(&["ssl.", "chronik.ssl.", "sasl.", "listener.", "principal."])
-        || starts(&[
-            "chronik.admin.",
-            "chronik.console.",
-            "chronik.sasl.",
-            "delegation.",
-            "connection.failed.",
-        ])
-        || matches!(
-            name,
-            "connections.max.reauth.ms" | "chronik.http.metrics.open"
-        )
-        || name.ends_with(".tls")
-    {
-        SECURITY
-    } else if has_flag || starts(&["chronik.cluster.", "initial.broker."]) {
-        CLUSTER
-    } else if starts(&["replica.", "broker.", "chronik.quorum.", "min.insync."])
-        || name.contains("leader.")
-        || starts(&["follower.", "chronik.moves.", "chronik.auto."])
-    {
-        REPLICATION
-    } else if starts(&["group.", "offset", "errors."]) {
-        GROUPS
-    } else if starts(&["transaction"]) {
-        TRANSACTIONS
-    } else if starts(&["chronik.", "connections.", "socket.", "telemetry."])
-        || name.contains("fetch.")
-    {
-        RESOURCES
-    } else {
-        LOGS
-    }
-}
-
 fn page() -> String {
     [INTRODUCTION, &nodes(), &topics(), &groups(), &no_effect()].concat()
 }
 
 fn nodes() -> String {
     let mut text = String::new();
-    for title in [
-        CLUSTER,
-        SECURITY,
-        REPLICATION,
-        LOGS,
-        GROUPS,
-        TRANSACTIONS,
-        RESOURCES,
-    ] {
+    for title in subjects().filter(|title| SETTINGS.iter().any(|s| s.subject == *title)) {
         text += &format!(
             "\n### {title}\n\n\
              | Name and TOML key | Default | Values | Flag and variable | Live | Description |\n\
              |---|---|---|---|---|---|\n"
         );
-        for setting in SETTINGS.iter().filter(|s| heading(s.name) == title) {
+        for setting in SETTINGS.iter().filter(|s| s.subject == title) {
             let flag = setting.flag.map(|flag| format!("`--{flag}`, "));
             text += &format!(
                 "| `{}` | {} | {} | {}`{}` | {} | {} |\n",
                 setting.name,
                 default(setting.name, setting.default, setting.doc),
-                values(setting.kind),
+                values(setting),
                 flag.unwrap_or_default(),
                 setting.variable(),
                 live(setting.name),
@@ -165,12 +110,12 @@ fn nodes() -> String {
             );
         }
         let dynamic_only = BROKER_CONFIGS.iter().filter(|c| is_kept_by_cluster(c.name));
-        for config in dynamic_only.filter(|c| heading(c.name) == title) {
+        for config in dynamic_only.filter(|c| c.subject == title) {
             text += &format!(
                 "| `{}` | {} | {} | none, and not valid in the file | {} | {} |\n",
                 config.name,
-                default(config.name, config.default.unwrap_or_default(), config.doc),
-                config.kind.name().to_lowercase(),
+                default(config.name, config.default, config.doc),
+                config.config_type.name().to_lowercase(),
                 if is_listed_only_when_set(config.name) {
                     "yes"
                 } else {
@@ -195,22 +140,22 @@ fn default(name: &str, value: &str, doc: &str) -> String {
     }
 }
 
-fn values(kind: Kind) -> String {
-    match kind {
-        Kind::Int(min, max) | Kind::Optional(min, max) if max < i64::from(i32::MAX) => {
+fn values(setting: &Setting) -> String {
+    let type_name = setting.config_type.name().to_lowercase();
+    match setting.kind {
+        Kind::Int(min, max) | Kind::Double(min, max) if max < i64::from(i32::MAX) => {
             format!("{min} to {max}")
         }
-        Kind::Int(min, _) | Kind::Optional(min, _) => format!("{} from {min}", kind.type_name()),
-        Kind::Ratio => "0 to 1".to_owned(),
-        Kind::Choice(words) => {
-            let words = words.iter().filter(|word| !word.is_empty());
+        Kind::Int(min, _) if min > i64::MIN => format!("{type_name} from {min}"),
+        Kind::Choice(words) | Kind::ListOf(words) => {
+            let words = words.split('|').filter(|word| !word.is_empty());
             let words: Vec<_> = words.map(|word| format!("`{word}`")).collect();
             words.join(", ")
         }
         Kind::Endpoints => "`HOST:PORT`".to_owned(),
         Kind::Voters => "`ID@HOST:PORT,...`".to_owned(),
         Kind::Path => "path".to_owned(),
-        Kind::Text | Kind::Bool | Kind::Secret | Kind::Password => kind.type_name().to_owned(),
+        _ => type_name,
     }
 }
 
@@ -231,14 +176,14 @@ fn topics() -> String {
         | Name | Type | Default | Inherits | Description |\n|---|---|---|---|---|\n"
         .to_owned();
     let effective = TOPIC_CONFIGS.iter();
-    for config in effective.filter(|config| config.effect() == Effect::Dynamic) {
+    for config in effective.filter(|config| config.effect == Effect::Dynamic) {
         let inherited = config.broker_synonym.unwrap_or(config.name);
         let is_effective = Setting::by_name(inherited).is_some() || is_kept_by_cluster(inherited);
         let inherited = is_effective.then(|| format!("`{inherited}`"));
         text += &format!(
             "| `{}` | {} | {} | {} | {} |\n",
             config.name,
-            config.kind.name().to_lowercase(),
+            config.config_type.name().to_lowercase(),
             default(config.name, config.default, config.doc),
             inherited.unwrap_or_default(),
             config.doc,
@@ -253,8 +198,8 @@ fn groups() -> String {
         [Streams](streams-groups.md) groups, from each member's next request.\n\n\
         | Name | Default | Inherits | Description |\n|---|---|---|---|\n"
         .to_owned();
-    for config in GROUP_CONFIGS {
-        let inherited = config.broker_synonym().map(|name| format!("`{name}`"));
+    for config in GROUP_CONFIGS.iter() {
+        let inherited = config.broker_synonym.map(|name| format!("`{name}`"));
         text += &format!(
             "| `{}` | {} | {} | {} |\n",
             config.name,
@@ -266,7 +211,7 @@ fn groups() -> String {
     text += "\n## Client metrics subscriptions\n\n\
         They select the [metrics that clients push](console-reference.md#client-metrics).\n\n\
         | Name | Default | Description |\n|---|---|---|\n";
-    for config in CLIENT_METRICS_CONFIGS {
+    for config in CLIENT_METRICS_CONFIGS.iter() {
         let default = default(config.name, config.default, config.doc);
         text += &format!("| `{}` | {default} | {} |\n", config.name, config.doc);
     }
@@ -275,7 +220,7 @@ fn groups() -> String {
 
 fn no_effect() -> String {
     let brokers = BROKER_CONFIGS.iter().map(|c| (c.name, c.effect));
-    let topics = TOPIC_CONFIGS.iter().map(|c| (c.name, c.effect()));
+    let topics = TOPIC_CONFIGS.iter().map(|c| (c.name, c.effect));
     [
         WITHOUT_EFFECT,
         &by_reason("Broker", brokers),

@@ -5,13 +5,10 @@
 //! not read. Such a name normally causes only a warning. It is rejected if ignoring it would allow more access than the
 //! operator intended.
 
-use chronik_controller::broker_config::broker_effect;
-use chronik_controller::topic_config::Effect;
+use chronik_config::{Effect, SETTINGS, Setting, broker_effect, name};
 
 use super::access::CLIENT_AUTH;
 use crate::node_config::listeners::PROTOCOLS;
-use crate::setting::Setting;
-use crate::table::SETTINGS;
 
 /// The settings of Kafka's policy plug-ins, which reject requests.
 const POLICIES: [&str; 2] = [
@@ -20,7 +17,7 @@ const POLICIES: [&str; 2] = [
 ];
 /// Words that are often put in front of a real setting's name by mistake. `cfg` is the prefix that Bitnami's images
 /// use.
-const PREFIXES: [&str; 5] = ["cfg", "chronik", "kafka", "listener", "listeners"];
+const PREFIXES: [&str; 5] = ["cfg", "chronik", "kafka", "listener", name::LISTENERS];
 /// The maximum edit distance at which an unknown name counts as a misspelled setting. It is smaller than the limit for
 /// ordinary suggestions, because a false match here keeps the node from starting.
 const EDITS_MAX: usize = 2;
@@ -38,27 +35,27 @@ pub(crate) fn restricts(name: &str, value: &str) -> bool {
             .any(|(name, protocol)| {
                 name.trim() != protocol.trim() && protocol.trim() != "plaintext"
             }),
-        "listeners" => value.contains("ssl") || value.contains("sasl"),
-        "allow.everyone.if.no.acl.found" | "chronik.http.metrics.open" => value == "false",
-        "chronik.internal.tls" | "chronik.http.tls" => !matches!(&*value, "off" | "false"),
-        "chronik.console.mode" => value != "read-write",
-        "connections.max.reauth.ms" => value != "0",
-        "ssl.principal.mapping.rules" => value != "default",
-        "authorizer.class.name"
-        | "chronik.cluster.secret"
-        | "chronik.cluster.secret.file"
-        | "max.connection.creation.rate"
-        | "max.connections"
-        | "max.connections.per.ip"
-        | "max.connections.per.ip.overrides"
-        | "sasl.enabled.mechanisms"
-        | "sasl.oauthbearer.expected.audience"
-        | "sasl.oauthbearer.expected.issuer"
-        | "sasl.server.callback.handler.class"
-        | "ssl.cipher.suites"
-        | "ssl.enabled.protocols"
-        | "ssl.truststore.certificates"
-        | "ssl.truststore.location" => true,
+        name::LISTENERS => value.contains("ssl") || value.contains("sasl"),
+        name::ALLOW_EVERYONE_IF_NO_ACL_FOUND | name::HTTP_METRICS_OPEN => value == "false",
+        name::INTERNAL_TLS | name::HTTP_TLS => !matches!(&*value, "off" | "false"),
+        name::CONSOLE_MODE => value != "read-write",
+        name::CONNECTIONS_MAX_REAUTH_MS => value != "0",
+        name::SSL_PRINCIPAL_MAPPING_RULES => value != "default",
+        name::AUTHORIZER_CLASS_NAME
+        | name::CLUSTER_SECRET
+        | name::CLUSTER_SECRET_FILE
+        | name::MAX_CONNECTION_CREATION_RATE
+        | name::MAX_CONNECTIONS
+        | name::MAX_CONNECTIONS_PER_IP
+        | name::MAX_CONNECTIONS_PER_IP_OVERRIDES
+        | name::SASL_ENABLED_MECHANISMS
+        | name::SASL_OAUTHBEARER_EXPECTED_AUDIENCE
+        | name::SASL_OAUTHBEARER_EXPECTED_ISSUER
+        | name::SASL_SERVER_CALLBACK_HANDLER_CLASS
+        | name::SSL_CIPHER_SUITES
+        | name::SSL_ENABLED_PROTOCOLS
+        | name::SSL_TRUSTSTORE_CERTIFICATES
+        | name::SSL_TRUSTSTORE_LOCATION => true,
         _ => false,
     }
 }

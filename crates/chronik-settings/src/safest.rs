@@ -3,15 +3,13 @@
 
 use std::time::Duration;
 
+use chronik_config::name::{OFFSETS_RETENTION_MINUTES, TRASH_MS};
+use chronik_config::{Setting, list, name};
 use chronik_controller::ConfigResource;
-use chronik_controller::topic_config::list;
 use chronik_types::{ChronikVersion, NodeId};
 
 use crate::broker::{BrokerSettings, Effective, Origin};
 use crate::node_config::NodeConfig;
-use crate::setting::Setting;
-
-const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 
 /// Which of two values of a setting is safer.
 #[derive(Clone, Copy)]
@@ -23,20 +21,18 @@ enum Safer {
     False,
 }
 
-const TRASH: &str = "chronik.trash.ms";
-
 const DELETING: [(&str, Safer); 11] = [
-    ("chronik.log.disk.full.retention.ms", Safer::Greater),
-    ("chronik.remote.restore.window.ms", Safer::Greater),
-    ("chronik.table.wait.max.ms", Safer::Greater),
-    (TRASH, Safer::Greater),
-    ("delete.topic.enable", Safer::False),
-    ("log.cleaner.delete.retention.ms", Safer::Greater),
-    ("log.cleaner.min.compaction.lag.ms", Safer::Greater),
-    ("log.cleanup.policy", Safer::CommonPolicies),
-    ("log.retention.bytes", Safer::Greater),
-    ("log.retention.ms", Safer::Greater),
-    (OFFSETS_RETENTION, Safer::Greater),
+    (name::LOG_DISK_FULL_RETENTION_MS, Safer::Greater),
+    (name::REMOTE_RESTORE_WINDOW_MS, Safer::Greater),
+    (name::TABLE_WAIT_MAX_MS, Safer::Greater),
+    (TRASH_MS, Safer::Greater),
+    (name::DELETE_TOPIC_ENABLE, Safer::False),
+    (name::LOG_CLEANER_DELETE_RETENTION_MS, Safer::Greater),
+    (name::LOG_CLEANER_MIN_COMPACTION_LAG_MS, Safer::Greater),
+    (name::LOG_CLEANUP_POLICY, Safer::CommonPolicies),
+    (name::LOG_RETENTION_BYTES, Safer::Greater),
+    (name::LOG_RETENTION_MS, Safer::Greater),
+    (OFFSETS_RETENTION_MINUTES, Safer::Greater),
 ];
 
 impl Safer {
@@ -117,25 +113,25 @@ impl<'a> BrokerSettings<'a> {
 
     /// `delete.topic.enable`
     pub fn may_delete_topics(self) -> bool {
-        self.config.delete_topic && self.overruling("delete.topic.enable").is_none()
+        self.config.delete_topic && self.overruling(name::DELETE_TOPIC_ENABLE).is_none()
     }
 
     /// `chronik.trash.ms`, or `None` if the cluster keeps nothing.
     pub fn trash_time(self) -> Option<Duration> {
-        let millis = self.value(TRASH)?.value.trim().parse().ok()?;
+        let millis = self.value(TRASH_MS)?.value.trim().parse().ok()?;
         let is_on = millis > 0 && self.image.has_level(ChronikVersion::SafeDefaults);
         is_on.then(|| Duration::from_millis(millis))
     }
 
     /// `chronik.table.wait.max.ms`
     pub fn table_wait_max(self) -> Duration {
-        let safer = self.overruling_number("chronik.table.wait.max.ms");
+        let safer = self.overruling_number(name::TABLE_WAIT_MAX_MS);
         safer.map_or(self.config.table_wait_max, Duration::from_millis)
     }
 
     /// `offsets.retention.minutes`: the least time for which a group's offsets are kept.
     pub fn offsets_retention(self) -> Duration {
-        let safer = self.overruling_number(OFFSETS_RETENTION);
+        let safer = self.overruling_number(OFFSETS_RETENTION_MINUTES);
         safer.map_or(self.config.groups.offsets_retention, |minutes| {
             Duration::from_secs(minutes.saturating_mul(60))
         })
@@ -148,8 +144,8 @@ impl<'a> BrokerSettings<'a> {
             .image
             .node_settings()
             .filter(|(node, _)| *node != self.config.node_id);
-        self.config.given(OFFSETS_RETENTION).is_none()
-            || others.any(|(_, shared)| shared.get(OFFSETS_RETENTION).is_none())
+        self.config.given(OFFSETS_RETENTION_MINUTES).is_none()
+            || others.any(|(_, shared)| shared.get(OFFSETS_RETENTION_MINUTES).is_none())
     }
 
     fn overruling_number(self, name: &str) -> Option<u64> {

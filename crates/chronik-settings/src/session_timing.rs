@@ -6,10 +6,12 @@
 
 use std::time::Duration;
 
+use chronik_config::{key, name};
+
 use crate::reader::Reader;
 use crate::setting::InvalidSetting;
 
-const TIMEOUT: &str = "broker.session.timeout.ms";
+const TIMEOUT: &str = name::BROKER_SESSION_TIMEOUT_MS;
 /// Kafka's default session timeout.
 const KAFKA_TIMEOUT: Duration = Duration::from_secs(9);
 /// The default of [`SessionTiming::stall_max`]. With the default session timeout added, a stalled broker is fenced
@@ -37,12 +39,12 @@ pub struct SessionTiming {
 
 impl SessionTiming {
     pub(crate) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
-        let interval = read.millis("broker.heartbeat.interval.ms")?;
-        let timeout = read.millis(TIMEOUT)?;
+        let interval = read.get(&key::BROKER_HEARTBEAT_INTERVAL_MS);
+        let timeout = read.get(&key::BROKER_SESSION_TIMEOUT_MS);
         if read.is_given(TIMEOUT) {
             return Ok(Self::fixed(timeout, interval));
         }
-        let round_trip = read.millis("chronik.quorum.round.trip.max.ms")?;
+        let round_trip = read.get(&key::QUORUM_ROUND_TRIP_MAX_MS);
         // The timeout is at least 4.5 heartbeat intervals, which is the ratio of Kafka's defaults (9 s and 2 s).
         let timeout = timeout
             .max(round_trip * ROUND_TRIPS_PER_SESSION)

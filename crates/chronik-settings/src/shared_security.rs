@@ -1,6 +1,7 @@
 //! The security settings that all nodes of a cluster should have in common, reduced to their effect. Two spellings of
 //! the same effect give the same value, and no value contains a secret.
 
+use chronik_config::name;
 use chronik_types::Principal;
 
 use crate::node_config::NodeConfig;
@@ -36,7 +37,7 @@ impl NodeConfig {
         if let Some(authorizer) = &self.authorizer {
             let allows_everyone = authorizer.allow_everyone_if_no_acl_found;
             add(
-                "allow.everyone.if.no.acl.found",
+                name::ALLOW_EVERYONE_IF_NO_ACL_FOUND,
                 &allows_everyone.to_string(),
                 allows_everyone,
             );
@@ -73,7 +74,7 @@ impl NodeConfig {
                     &client_auth,
                     false,
                 );
-                let rules = self.listener_text(name, "ssl.principal.mapping.rules");
+                let rules = self.listener_text(name, name::SSL_PRINCIPAL_MAPPING_RULES);
                 add(
                     &format!("ssl.principal.mapping.rules of listener {name}"),
                     rules,
@@ -115,11 +116,7 @@ impl NodeConfig {
                 );
             }
         }
-        add(
-            "chronik.internal.tls",
-            self.text("chronik.internal.tls"),
-            false,
-        );
+        add(name::INTERNAL_TLS, self.text(name::INTERNAL_TLS), false);
         add(
             "the previous cluster secret",
             state(self.previous_cluster_secret.is_some()),
@@ -127,14 +124,14 @@ impl NodeConfig {
         );
         if self.http.is_some() && self.sasl.is_http_login_required {
             add(
-                "chronik.http.metrics.open",
+                name::HTTP_METRICS_OPEN,
                 &self.sasl.is_metrics_open.to_string(),
                 false,
             );
         }
         if self.registry.is_some() && self.sasl.is_http_login_required {
             add(
-                "chronik.registry.allow.anonymous",
+                name::REGISTRY_ALLOW_ANONYMOUS,
                 &self.sasl.is_registry_anonymous.to_string(),
                 false,
             );

@@ -4,33 +4,10 @@
 //! orders,events:6,audit:1:3:retention.ms=30d,users:::compact
 //! ```
 
+use chronik_config::{name, without_unit};
 use chronik_controller::CreatableTopic;
 use chronik_controller::topic_config::validate_topic;
 use chronik_types::TopicName;
-
-use crate::setting::{Kind, Setting, flag};
-use crate::spelling::without_unit;
-
-pub(crate) const SETTING: Setting = flag(
-    "chronik.create.topics",
-    "create-topic",
-    "NAME[:PARTITIONS[:REPLICAS]]",
-    "",
-    Kind::Text,
-    "Topics to create at every start unless they exist, separated by commas; the flag is repeatable. Topic settings \
-     may follow after further colons, as in users:3::cleanup.policy=compact.",
-);
-
-/// The setting `chronik.apply`. The binary reads and applies the files that it names.
-pub const APPLY: Setting = flag(
-    "chronik.apply",
-    "apply",
-    "PATH",
-    "",
-    Kind::Path,
-    "A YAML file, or a directory of them, for `chronik apply`. A start applies what has changed in them. Changes \
-     that need a confirmation are refused.",
-);
 
 /// Parses and validates the list.
 pub(crate) fn parse(text: &str) -> Result<Vec<CreatableTopic>, String> {
@@ -82,7 +59,7 @@ fn config(text: &str) -> Result<(String, String), String> {
         Some((name, value)) => Ok((name.to_owned(), without_unit(name, value)?)),
         // Accept a bare cleanup policy, because existing compose files use this short form in `KAFKA_CREATE_TOPICS`.
         None if matches!(text, "compact" | "delete") => {
-            Ok(("cleanup.policy".to_owned(), text.to_owned()))
+            Ok((name::CLEANUP_POLICY.to_owned(), text.to_owned()))
         }
         None => Err(format!("expected a setting as NAME=VALUE, not {text:?}")),
     }

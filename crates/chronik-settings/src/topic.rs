@@ -6,12 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::registry_topic::is_true;
+use chronik_config::{Key, Value, key, list, name, topic_config};
 use chronik_controller::schema_validation::{self as schemas, SubjectStrategy};
-use chronik_controller::topic_config::{
-    FULL_DISK_RETENTION, INTERNAL_SEGMENT_BYTES, list, topic_config,
-};
-use chronik_controller::{ConfigResource, MetadataImage, TopicImage, TrashRules, tiering};
+use chronik_controller::{ConfigResource, MetadataImage, TopicImage, TrashRules};
 use chronik_log::{LocalRetention, LogConfig, TimestampType};
 use chronik_protocol::{Codec, Compression};
 use chronik_replication::MinIsr;
@@ -127,7 +124,7 @@ pub fn effective<'a>(
     if let Some(value) = image.config(&ConfigResource::Topic(topic.clone()), name) {
         return found(value, Origin::Topic);
     }
-    if name == "chronik.durability" {
+    if name == name::DURABILITY {
         // Report the cluster's durability, which comes from `--durability`, as static or default, never as dynamic.
         // MirrorMaker 2 copies dynamic values to its target cluster, and a Kafka target would reject this setting's
         // name.
@@ -151,91 +148,82 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Returns the value without surrounding white space, which is the form in which it was validated.
-    fn text(&self, name: &str) -> &str {
-        effective(self.image, self.config, self.topic, name).map_or("", |found| found.value.trim())
-    }
-
-    /// Parses a setting as a number, or returns `otherwise` if that fails. A failure is not expected, because values
-    /// are validated when they are set.
-    fn number(&self, name: &str, otherwise: i64) -> i64 {
-        self.text(name).parse().unwrap_or(otherwise)
-    }
-
-    fn size(&self, name: &str, otherwise: u64) -> u64 {
-        u64::try_from(self.number(name, -1)).unwrap_or(otherwise)
+    fn get<T: Value>(&self, key: &Key<T>) -> T {
+        key.read(effective(self.image, self.config, self.topic, key.name).map(|found| found.value))
     }
 
     fn segment_bytes(&self) -> u64 {
         let own = ConfigResource::Topic(self.topic.clone());
-        let name = match self.image.config(&own, INTERNAL_SEGMENT_BYTES) {
-            Some(_) => INTERNAL_SEGMENT_BYTES,
-            None => "segment.bytes",
-        };
-        self.size(name, LogConfig::default().segment_bytes)
+        match self.image.config(&own, name::INTERNAL_SEGMENT_BYTES) {
+            Some(_) => self.get(&key::INTERNAL_SEGMENT_BYTES),
+            None => self.get(&key::SEGMENT_BYTES),
+        }
     }
 
     /// Parses a limit. Returns `None` for -1, which means unlimited.
-    fn limit(&self, name: &str) -> Option<u64> {
-        u64::try_from(self.number(name, -1)).ok()
+    fn limit(&self, key: &Key<i64>) -> Option<u64> {
+        u64::try_from(self.get(key)).ok()
     }
 
     fn has_policy(&self, policy: &str) -> bool {
         // A tiered topic is never compacted, even if the brokers' default policy changes to `compact` later.
         let is_allowed = || policy != "compact" || !self.image.has_tiering(self.topic);
-        list(self.text("cleanup.policy")).any(|item| item == policy) && is_allowed()
+        list(&self.get(&key::CLEANUP_POLICY)).any(|item| item == policy) && is_allowed()
     }
 
     fn retention(&self) -> Retention {
         Retention {
-            ms: self.limit("retention.ms"),
-            bytes: self.limit("retention.bytes"),
+            ms: self.limit(&key::RETENTION_MS),
+            bytes: self.limit(&key::RETENTION_BYTES),
         }
     }
 
     fn tiering(&self) -> Option<Tiering> {
-        let limit = |local, total| match self.number(local, -2) {
+        let limit = |local, total| match self.get(local) {
             -2 => self.limit(total),
             _ => self.limit(local),
         };
         self.image.has_tiering(self.topic).then(|| Tiering {
             store: self.image.tiering_store(self.topic),
-            local: (!is_true(self.text(tiering::COPY_DISABLED))).then(|| LocalRetention {
-                ms: limit("local.retention.ms", "retention.ms"),
-                bytes: limit("local.retention.bytes", "retention.bytes"),
+            local: (!self.get(&key::REMOTE_LOG_COPY_DISABLE)).then(|| LocalRetention {
+                ms: limit(&key::LOCAL_RETENTION_MS, &key::RETENTION_MS),
+                bytes: limit(&key::LOCAL_RETENTION_BYTES, &key::RETENTION_BYTES),
             }),
         })
     }
 
     fn compression(&self) -> Option<Compression> {
-        let (codec, level) = match self.text("compression.type") {
+        let (codec, level) = match self.get(&key::COMPRESSION_TYPE).as_str() {
             "uncompressed" => (Codec::None, None),
             "snappy" => (Codec::Snappy, None),
-            "gzip" => (Codec::Gzip, Some("compression.gzip.level")),
+            "gzip" => (Codec::Gzip, Some(self.get(&key::COMPRESSION_GZIP_LEVEL))),
             "lz4" => (Codec::Lz4, None),
-            "zstd" => (Codec::Zstd, Some("compression.zstd.level")),
+            "zstd" => (Codec::Zstd, Some(self.get(&key::COMPRESSION_ZSTD_LEVEL))),
             _ => return None,
         };
-        let level = level.map(|name| self.number(name, 0));
-        Some(Compression {
-            codec,
-            level: level.and_then(|level| i32::try_from(level).ok()),
-        })
+        Some(Compression { codec, level })
     }
 
     fn schemas(&self) -> SchemaRules {
         let strategy = |validation, class| {
-            is_true(self.text(validation)).then(|| SubjectStrategy::of_class(self.text(class)))
+            self.get::<bool>(validation)
+                .then(|| SubjectStrategy::of_class(&self.get::<String>(class)))
         };
         SchemaRules {
-            key: strategy(schemas::KEY_VALIDATION, schemas::KEY_STRATEGY),
-            value: strategy(schemas::VALUE_VALIDATION, schemas::VALUE_STRATEGY),
-            decodes: is_true(self.text(schemas::PAYLOAD_VALIDATION)),
+            key: strategy(
+                &key::CONFLUENT_KEY_SCHEMA_VALIDATION,
+                &key::CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
+            ),
+            value: strategy(
+                &key::CONFLUENT_VALUE_SCHEMA_VALIDATION,
+                &key::CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
+            ),
+            decodes: self.get(&key::SCHEMA_PAYLOAD_VALIDATION),
         }
     }
 
     fn log_append_time(&self) -> bool {
-        self.text("message.timestamp.type") == "LogAppendTime"
+        self.get(&key::MESSAGE_TIMESTAMP_TYPE) == "LogAppendTime"
     }
 }
 
@@ -246,7 +234,6 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
         config,
         topic,
     };
-    let default = LogConfig::default();
     let id = image.topic(topic.as_str()).map(|topic| topic.id);
     let is_merged_away = id.is_some_and(|id| image.is_merged_away(id));
     // Retention does not apply to an importing topic, which follows its source's log start offset instead.
@@ -258,10 +245,10 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
     });
     LogConfig {
         segment_bytes: read.segment_bytes(),
-        segment_ms: read.size("segment.ms", default.segment_ms),
-        segment_jitter_ms: read.size("segment.jitter.ms", default.segment_jitter_ms),
-        segment_index_bytes: read.size("segment.index.bytes", default.segment_index_bytes),
-        index_interval_bytes: read.size("index.interval.bytes", default.index_interval_bytes),
+        segment_ms: read.get(&key::SEGMENT_MS),
+        segment_jitter_ms: read.get(&key::SEGMENT_JITTER_MS),
+        segment_index_bytes: read.get(&key::SEGMENT_INDEX_BYTES),
+        index_interval_bytes: read.get(&key::INDEX_INTERVAL_BYTES),
         retention_ms: kept.ms.filter(|_| applies),
         retention_bytes: kept.bytes.filter(|_| applies),
         restored_epoch: image.restored_epoch(topic),
@@ -272,14 +259,12 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
         },
         cleanup_delete: read.has_policy("delete"),
         cleanup_compact: read.has_policy("compact") && !is_merged_away,
-        min_cleanable_dirty_millionths: millionths(read.text("min.cleanable.dirty.ratio"))
-            .unwrap_or(default.min_cleanable_dirty_millionths),
-        min_compaction_lag_ms: read.size("min.compaction.lag.ms", default.min_compaction_lag_ms),
+        min_cleanable_dirty_millionths: millionths(read.get(&key::MIN_CLEANABLE_DIRTY_RATIO)),
+        min_compaction_lag_ms: read.get(&key::MIN_COMPACTION_LAG_MS),
         // In Kafka, `i64::MAX` means that there is no maximum lag.
-        max_compaction_lag_ms: read
-            .limit("max.compaction.lag.ms")
+        max_compaction_lag_ms: Some(read.get(&key::MAX_COMPACTION_LAG_MS))
             .filter(|lag| *lag < i64::MAX.unsigned_abs()),
-        delete_retention_ms: read.size("delete.retention.ms", default.delete_retention_ms),
+        delete_retention_ms: read.get(&key::DELETE_RETENTION_MS),
         // A restore aborts the transactions of up to one interval, and then needs the values that they replaced.
         transaction_lag_ms: if config.remote_url.is_some() && image.is_backed_up(topic) {
             u64::try_from(2 * config.upload_interval.as_millis()).unwrap_or(u64::MAX)
@@ -289,17 +274,14 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
     }
 }
 
-/// Parses a ratio from 0 to 1, and returns it in millionths.
+/// Converts a ratio from 0 to 1.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the range is checked"
+    reason = "the setting has that range"
 )]
-fn millionths(text: &str) -> Option<u32> {
-    let ratio: f64 = text.trim().parse().ok()?;
-    (0.0..=1.0)
-        .contains(&ratio)
-        .then(|| (ratio * 1_000_000.0).round() as u32)
+fn millionths(ratio: f64) -> u32 {
+    (ratio * 1_000_000.0).round() as u32
 }
 
 /// The limits that the topic's settings give. There are none unless `cleanup.policy` has `delete`.
@@ -325,7 +307,7 @@ pub fn full_disk_retention_ms(
         config,
         topic: &topic.name,
     };
-    read.limit(FULL_DISK_RETENTION).filter(|_| {
+    read.limit(&key::DISK_FULL_RETENTION_MS).filter(|_| {
         let is_busy = image.is_importing(&topic.name) || image.merge_of(topic.id).is_some();
         read.has_policy("delete")
             && !topic.name.is_internal()
@@ -347,7 +329,7 @@ pub fn oldest_record_ms(image: &MetadataImage, config: &NodeConfig, topic: &Topi
         config,
         topic,
     }
-    .size("segment.ms", u64::MAX);
+    .get(&key::SEGMENT_MS);
     retention_ms(image, config, topic).map_or(u64::MAX, |ms| ms.saturating_add(segment_ms))
 }
 
@@ -376,7 +358,6 @@ pub fn produce_rules(
     let min_isr = topic
         .partition(partition)
         .map_or(1, |registration| image.min_isr(&topic.name, registration));
-    let max = read.number("max.message.bytes", 1_048_588);
     ProduceConfig {
         min_isr: MinIsr(min_isr),
         is_importing: image.is_importing(&topic.name),
@@ -394,21 +375,18 @@ pub fn produce_rules(
                     .saturating_add(BrokerSettings { image, config }.table_wait_max())
             }),
         tiering: read.tiering(),
-        max_message_bytes: usize::try_from(max).unwrap_or(0),
-        max_decompressed_record_bytes: read
-            .text("max.decompressed.message.bytes")
-            .parse()
-            .unwrap_or(usize::MAX),
+        max_message_bytes: read.get(&key::MAX_MESSAGE_BYTES),
+        max_decompressed_record_bytes: read.get(&key::MAX_DECOMPRESSED_MESSAGE_BYTES),
         keys_required: read.has_policy("compact"),
         log_append_time: read.log_append_time(),
         timestamps: TimestampBounds {
-            before_ms: read.number("message.timestamp.before.max.ms", i64::MAX),
-            after_ms: read.number("message.timestamp.after.max.ms", 3_600_000),
+            before_ms: read.get(&key::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
+            after_ms: read.get(&key::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
         },
         segment_bytes: usize::try_from(read.segment_bytes()).unwrap_or(usize::MAX),
         compression: read.compression(),
         schemas: read.schemas(),
-        schema_context: Some(read.text(schemas::CONTEXT))
+        schema_context: Some(read.get(&key::CONFLUENT_SCHEMA_VALIDATION_CONTEXT_NAME))
             .filter(|name| *name != schemas::DEFAULT_CONTEXT)
             .map(Arc::from),
     }

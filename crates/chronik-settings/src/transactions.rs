@@ -2,66 +2,11 @@
 
 use std::time::Duration;
 
+use chronik_config::key;
 use chronik_types::ProducerEpoch;
 
 use crate::reader::Reader;
-use crate::setting::{InvalidSetting, Kind, MIB, Setting, plain};
-
-const INT_MAX: i64 = i32::MAX as i64;
-const POSITIVE: Kind = Kind::Int(1, INT_MAX);
-
-pub(crate) const SETTINGS: &[Setting] = &[
-    plain(
-        "transaction.max.timeout.ms",
-        "900000",
-        POSITIVE,
-        "Maximum transaction.timeout.ms that a producer may request, in milliseconds.",
-    ),
-    plain(
-        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
-        "10000",
-        POSITIVE,
-        "A transaction is aborted as soon as it times out; if __transaction_state is not writable then, the interval \
-         between further attempts, in milliseconds.",
-    ),
-    plain(
-        "transactional.id.expiration.ms",
-        "604800000",
-        POSITIVE,
-        "Time without a transaction after which a transactional id is removed, in milliseconds.",
-    ),
-    plain(
-        "transaction.remove.expired.transaction.cleanup.interval.ms",
-        "3600000",
-        POSITIVE,
-        "Interval between checks for expired transactional ids, in milliseconds.",
-    ),
-    plain(
-        "transaction.state.log.num.partitions",
-        "50",
-        Kind::Int(1, 10_000),
-        "Number of partitions of __transaction_state, fixed when that topic is created.",
-    ),
-    plain(
-        "transaction.state.log.replication.factor",
-        "3",
-        Kind::Int(1, i16::MAX as i64),
-        "Replication factor of __transaction_state, capped at the number of brokers and raised as brokers are added.",
-    ),
-    plain(
-        "transaction.state.log.min.isr",
-        "",
-        Kind::Optional(1, INT_MAX),
-        "The min.insync.replicas that __transaction_state is created with. Default: as for any topic, 2 for a \
-         replication factor of 3 or more, otherwise 1.",
-    ),
-    plain(
-        "transaction.state.log.segment.bytes",
-        "104857600",
-        Kind::Int(MIB, INT_MAX),
-        "Maximum size of a log segment of __transaction_state, in bytes; capped at a 64th of the volume.",
-    ),
-];
+use crate::setting::InvalidSetting;
 
 /// The transaction coordinator's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,16 +34,16 @@ pub struct TransactionConfig {
 impl TransactionConfig {
     pub(crate) fn read(read: &Reader<'_>) -> Result<Self, InvalidSetting> {
         Ok(Self {
-            timeout_max: read.millis("transaction.max.timeout.ms")?,
+            timeout_max: read.get(&key::TRANSACTION_MAX_TIMEOUT_MS),
             abort_retry_interval: read
-                .millis("transaction.abort.timed.out.transaction.cleanup.interval.ms")?,
-            id_expiration: read.millis("transactional.id.expiration.ms")?,
+                .get(&key::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS),
+            id_expiration: read.get(&key::TRANSACTIONAL_ID_EXPIRATION_MS),
             id_expiration_check_interval: read
-                .millis("transaction.remove.expired.transaction.cleanup.interval.ms")?,
-            log_partitions: read.parsed("transaction.state.log.num.partitions")?,
-            log_replication_factor: read.parsed("transaction.state.log.replication.factor")?,
-            log_min_isr: read.optional("transaction.state.log.min.isr")?,
-            log_segment_bytes: read.parsed("transaction.state.log.segment.bytes")?,
+                .get(&key::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS),
+            log_partitions: read.get(&key::TRANSACTION_STATE_LOG_NUM_PARTITIONS),
+            log_replication_factor: read.get(&key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR),
+            log_min_isr: read.get(&key::TRANSACTION_STATE_LOG_MIN_ISR),
+            log_segment_bytes: read.get(&key::TRANSACTION_STATE_LOG_SEGMENT_BYTES),
             first_epoch: ProducerEpoch::new(0),
         })
     }

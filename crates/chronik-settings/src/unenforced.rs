@@ -6,36 +6,36 @@
 #[cfg(test)]
 mod tests;
 
+use chronik_config::{Setting, name, prefixed};
 use chronik_tls::ClientAuth;
 use chronik_types::SecurityProtocol;
 
 use super::access::{CLIENT_AUTH, KEY_STORES};
-use super::authorization::CLASS_NAME;
 use super::restrictions::restricts;
 use crate::node_config::NodeConfig;
-use crate::node_config::listeners::{PROTOCOLS, parse_protocol_map, prefixed};
+use crate::node_config::listeners::{PROTOCOLS, parse_protocol_map};
 use crate::node_config::sasl::Mechanism;
-use crate::setting::{InvalidSetting, Setting};
+use crate::setting::InvalidSetting;
 use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER};
 
 /// The settings that show that a listener was meant to have SASL.
 const SASL: [&str; 3] = [
-    "sasl.enabled.mechanisms",
-    "sasl.jaas.config",
-    "sasl.oauthbearer.jwks.endpoint.url",
+    name::SASL_ENABLED_MECHANISMS,
+    name::SASL_JAAS_CONFIG,
+    name::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL,
 ];
 /// The settings for users, who can log in only with SASL.
 pub(crate) const USERS: [&str; 4] = [
-    "chronik.admin.credentials.file",
-    "chronik.admin.password",
-    "chronik.admin.password.file",
-    "delegation.token.secret.key",
+    name::ADMIN_CREDENTIALS_FILE,
+    name::ADMIN_PASSWORD,
+    name::ADMIN_PASSWORD_FILE,
+    name::DELEGATION_TOKEN_SECRET_KEY,
 ];
 /// The SASL settings that a listener reads before it knows the mechanism.
 const OF_ALL_MECHANISMS: [&str; 3] = [
-    "sasl.enabled.mechanisms",
-    "sasl.server.max.receive.size",
-    "connection.failed.authentication.delay.ms",
+    name::SASL_ENABLED_MECHANISMS,
+    name::SASL_SERVER_MAX_RECEIVE_SIZE,
+    name::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS,
 ];
 
 /// Whether a setting with a listener's prefix is applied, and if not, why. If the prefix matches several listeners with
@@ -120,7 +120,8 @@ impl NodeConfig {
             || names().any(|name| self.protocol_of(name) != SecurityProtocol::Plaintext)
             || SASL.iter().chain(&USERS).any(|name| self.is_set(name))
             || (self.has_key_store()
-                && (self.tls_listeners().next().is_none() || self.is_set(CLASS_NAME.name)));
+                && (self.tls_listeners().next().is_none()
+                    || self.is_set(name::AUTHORIZER_CLASS_NAME)));
         let sounds_secured = |name: &str| {
             ["SSL", "TLS", "SASL"]
                 .iter()

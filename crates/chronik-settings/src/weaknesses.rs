@@ -4,18 +4,16 @@
 //! Out of scope: the problems that keep a node from starting (see `unenforced`), and the expiry of certificates, which
 //! the running node checks separately.
 
-use crate::table::oidc;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use chronik_config::{Endpoint, name};
 use chronik_tls::ClientAuth;
 use chronik_types::Principal;
 use chronik_types::words::shell_word;
 
 use super::access::KEY_STORES;
-use super::authorization::{ALLOW_EVERYONE, SUPER_USERS};
 use super::unenforced::USERS;
-use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
 use crate::node_config::sasl::Mechanism;
 use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
@@ -69,7 +67,7 @@ impl NodeConfig {
         if self.sasl.is_http_login_required && (self.http.is_some() || self.registry.is_some()) {
             self.examine_http_logins(&mut found);
         }
-        for name in [oidc::ISSUER, oidc::CONSOLE_URL] {
+        for name in [name::OIDC_ISSUER, name::OIDC_CONSOLE_URL] {
             if is_remote_http(self.text(name).trim()) {
                 found.add(
                     "unencrypted_credentials",
@@ -151,9 +149,9 @@ impl NodeConfig {
 
     fn examine_authorizer(&self, found: &mut Findings) {
         let Some(authorizer) = &self.authorizer else {
-            let is_expected = self.is_set(SUPER_USERS.name)
+            let is_expected = self.is_set(name::SUPER_USERS)
                 || self.sasl.admin_credentials_file.is_some()
-                || self.given(ALLOW_EVERYONE.name) == Some("false");
+                || self.given(name::ALLOW_EVERYONE_IF_NO_ACL_FOUND) == Some("false");
             return found.add(
                 "no_authorizer",
                 is_expected,
@@ -200,7 +198,10 @@ impl NodeConfig {
                 without encryption; bring chronik.internal.tls to require",
             );
         }
-        let check = self.listener_text(INTERNAL_LISTENER, "ssl.endpoint.identification.algorithm");
+        let check = self.listener_text(
+            INTERNAL_LISTENER,
+            name::SSL_ENDPOINT_IDENTIFICATION_ALGORITHM,
+        );
         if self.has_tls(INTERNAL_LISTENER) && check != "https" {
             found.add(
                 "no_host_name_check",
@@ -331,9 +332,9 @@ impl NodeConfig {
     fn secret_files(&self) -> BTreeSet<&Path> {
         let keys = self.tls_listeners().filter_map(|listener| {
             let text = |name| Some(self.listener_text(listener, name)).filter(|t| !t.is_empty());
-            let store =
-                text("ssl.keystore.location").filter(|_| text("ssl.keystore.key").is_none());
-            text("chronik.ssl.key.location").or(store).map(Path::new)
+            let store = text(name::SSL_KEYSTORE_LOCATION)
+                .filter(|_| text(name::SSL_KEYSTORE_KEY).is_none());
+            text(name::SSL_KEY_LOCATION).or(store).map(Path::new)
         });
         let others = [
             self.cluster_secret_file.as_deref(),
@@ -342,8 +343,8 @@ impl NodeConfig {
             self.sasl.admin_credentials_file.as_deref(),
             self.file_with_secrets.as_deref(),
             self.console_registry_password_file(),
-            self.is_set(oidc::SECRET_FILE)
-                .then(|| Path::new(self.text(oidc::SECRET_FILE))),
+            self.is_set(name::OIDC_CLIENT_SECRET_FILE)
+                .then(|| Path::new(self.text(name::OIDC_CLIENT_SECRET_FILE))),
         ];
         let mut files = BTreeSet::new();
         files.extend(keys.chain(others.into_iter().flatten()));

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use chronik_config::name;
 use chronik_io::fs::{Disk, OpenMode, RealDisk, read_up_to};
 use chronik_types::words::shell_word;
 use ring::digest;
@@ -85,17 +86,23 @@ impl TlsSettings {
                 .map(str::to_owned)
                 .collect()
         };
-        let identification = get("ssl.endpoint.identification.algorithm").map(str::trim);
+        let identification = get(name::SSL_ENDPOINT_IDENTIFICATION_ALGORITHM).map(str::trim);
         Ok(Self {
-            keystore: store("ssl.keystore.location", "ssl.keystore.certificate.chain")?,
-            key: store("ssl.key.location", "ssl.keystore.key")?,
-            keystore_password: text("ssl.keystore.password"),
-            key_password: text("ssl.key.password"),
-            truststore: store("ssl.truststore.location", "ssl.truststore.certificates")?,
-            truststore_password: text("ssl.truststore.password"),
+            keystore: store(
+                name::SSL_KEYSTORE_LOCATION,
+                name::SSL_KEYSTORE_CERTIFICATE_CHAIN,
+            )?,
+            key: store("ssl.key.location", name::SSL_KEYSTORE_KEY)?,
+            keystore_password: text(name::SSL_KEYSTORE_PASSWORD),
+            key_password: text(name::SSL_KEY_PASSWORD),
+            truststore: store(
+                name::SSL_TRUSTSTORE_LOCATION,
+                name::SSL_TRUSTSTORE_CERTIFICATES,
+            )?,
+            truststore_password: text(name::SSL_TRUSTSTORE_PASSWORD),
             skip_host_name_check: matches!(identification, Some("" | "none")),
-            protocols: list("ssl.enabled.protocols"),
-            cipher_suites: list("ssl.cipher.suites"),
+            protocols: list(name::SSL_ENABLED_PROTOCOLS),
+            cipher_suites: list(name::SSL_CIPHER_SUITES),
         })
     }
 
@@ -148,10 +155,10 @@ impl TlsSettings {
             };
         };
         let password = self.keystore_password.as_deref();
-        let mut entries = store.read("key store", "ssl.keystore.password", password)?;
+        let mut entries = store.read("key store", name::SSL_KEYSTORE_PASSWORD, password)?;
         if let Some(key) = &self.key {
             entries.keys = key
-                .read("private key", "ssl.keystore.password", password)?
+                .read("private key", name::SSL_KEYSTORE_PASSWORD, password)?
                 .keys;
         }
         let password = self.key_password.as_deref().or(password);
@@ -164,7 +171,7 @@ impl TlsSettings {
                 KeyError::NoCertificate => format!("there is no certificate in {store}"),
                 KeyError::Decryption(error) => format!(
                     "cannot decrypt the private key in {of_key}: {}",
-                    of_key.explain(error, "ssl.key.password")
+                    of_key.explain(error, name::SSL_KEY_PASSWORD)
                 ),
                 KeyError::Mismatch => format!(
                     "the private key in {of_key} matches no certificate in {store}, or is not RSA (2048 to 4096 \
@@ -179,7 +186,7 @@ impl TlsSettings {
             return Ok(None);
         };
         let password = self.truststore_password.as_deref();
-        let entries = store.read("trust store", "ssl.truststore.password", password)?;
+        let entries = store.read("trust store", name::SSL_TRUSTSTORE_PASSWORD, password)?;
         let trusted = entries.into_trusted();
         if trusted.is_empty() {
             Err(TlsError(format!("there is no certificate in {store}")))

@@ -15,6 +15,7 @@ use chronik_client::{
     Acquire, Client, ClientError, ConfigChange, ConfigTarget, FetchedRecord, JobAction,
     ShareConsumer,
 };
+use chronik_config::name::SHARE_ORDER;
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -31,7 +32,6 @@ const REJECT_REMAINDER: i64 = 5;
 /// A failed job is discarded if its offset is a multiple of this, and is otherwise retried.
 const DISCARD_EVERY: i64 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
-const ORDER_CONFIG: &str = "chronik.share.order";
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A share group on the topic of a workload.
@@ -99,7 +99,7 @@ impl ShareGroup {
         let offsets = workload.partitions().map(start).collect_btree();
         self.change_order(
             client,
-            ConfigChange::Set(ORDER_CONFIG.to_owned(), "key".to_owned()),
+            ConfigChange::Set(SHARE_ORDER.to_owned(), "key".to_owned()),
         )
         .await?;
         client.set_share_group_offsets(&self.name, &offsets).await?;
@@ -171,7 +171,7 @@ impl ShareGroup {
 
     /// Removes the group's configuration, which deleting the group would leave behind.
     pub(crate) async fn unconfigure(&self, client: &Client) -> Result<(), ClientError> {
-        self.change_order(client, ConfigChange::Delete(ORDER_CONFIG.to_owned()))
+        self.change_order(client, ConfigChange::Delete(SHARE_ORDER.to_owned()))
             .await
     }
 

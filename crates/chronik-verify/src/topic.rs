@@ -3,6 +3,7 @@
 //! The topic's name is random, so a run never writes to or deletes a topic that it did not create.
 
 use chronik_client::{Client, ClientError, NewTopic};
+use chronik_config::name;
 use chronik_io::Rng;
 use chronik_types::ErrorCode;
 
@@ -10,9 +11,9 @@ const DEFAULT_REPLICATION_FACTOR: usize = 3;
 
 /// These configs override the broker's defaults, which could delete records before they are read back.
 const DEFAULT_CONFIGS: [(&str, &str); 3] = [
-    ("cleanup.policy", "delete"),
-    ("retention.bytes", "-1"),
-    ("retention.ms", "604800000"),
+    (name::CLEANUP_POLICY, "delete"),
+    (name::RETENTION_BYTES, "-1"),
+    (name::RETENTION_MS, "604800000"),
 ];
 
 /// How the topic is created.

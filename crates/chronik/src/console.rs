@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_config::name;
 use chronik_console::{
     AclOperation, CatalogTopic, Guard, IdentityProvider, ListenerSecurity, LoginError, Mode,
     NodeRequest, Options, Parts, RegistryRequest, RegistryResponse, Report, Resource,
@@ -17,7 +18,7 @@ use chronik_types::{NodeId, Principal};
 
 /// Creates the console for a node with these settings. Returns `None` if the console is off.
 pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Option<Console> {
-    let mode = match config.text("chronik.console.mode") {
+    let mode = match config.text(name::CONSOLE_MODE) {
         "off" => return None,
         "read-only" => Mode::ReadOnly,
         "read-write" => Mode::ReadWrite,

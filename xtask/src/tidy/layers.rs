@@ -10,11 +10,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-types", &[]),
     (VARIANTS, &[]),
     ("chronik-regex", &[]),
+    ("chronik-config", &["chronik-types"]),
     ("chronik-protocol", &["chronik-types"]),
     ("chronik-io", &["chronik-types"]),
     (
         "chronik-controller",
-        &["chronik-types", "chronik-regex", VARIANTS],
+        &["chronik-config", "chronik-types", "chronik-regex", VARIANTS],
     ),
     ("chronik-replication", &["chronik-types", VARIANTS]),
     (
@@ -36,7 +37,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "chronik-log",
-        &["chronik-types", "chronik-protocol", "chronik-io", VARIANTS],
+        &[
+            "chronik-config",
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            VARIANTS,
+        ],
     ),
     (
         "chronik-raft",
@@ -48,7 +55,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("chronik-iceberg", &[]),
-    ("chronik-findings", &["chronik-types"]),
+    ("chronik-findings", &["chronik-config", "chronik-types"]),
     // This crate must not depend on the server, because it reads topics as a client.
     (
         "chronik-tables",
@@ -63,7 +70,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-registry-client",
         ],
     ),
-    ("chronik-tls", &["chronik-types", "chronik-io"]),
+    (
+        "chronik-tls",
+        &["chronik-config", "chronik-types", "chronik-io"],
+    ),
     ("chronik-http", &["chronik-io"]),
     (
         "chronik-buckets",
@@ -72,6 +82,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-settings",
         &[
+            "chronik-config",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",
@@ -86,6 +97,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-client",
         &[
+            "chronik-config",
             "chronik-findings",
             "chronik-types",
             "chronik-protocol",
@@ -97,6 +109,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-security",
         &[
+            "chronik-config",
             "chronik-regex",
             "chronik-types",
             "chronik-io",
@@ -110,6 +123,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-server",
         &[
+            "chronik-config",
             "chronik-security",
             "chronik-metrics",
             "chronik-findings",
@@ -133,6 +147,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-apply",
         &[
+            "chronik-config",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",
@@ -147,6 +162,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-copy",
         &[
+            "chronik-config",
             "chronik-types",
             "chronik-protocol",
             "chronik-client",
@@ -156,11 +172,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "chronik-access",
-        &["chronik-types", "chronik-controller", "chronik-client"],
+        &[
+            "chronik-config",
+            "chronik-types",
+            "chronik-controller",
+            "chronik-client",
+        ],
     ),
     (
         "chronik-deletions",
         &[
+            "chronik-config",
             "chronik-findings",
             "chronik-types",
             "chronik-protocol",
@@ -174,6 +196,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-console",
         &[
+            "chronik-config",
             "chronik-findings",
             "chronik-deletions",
             "chronik-access",
@@ -192,11 +215,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "chronik-verify",
-        &["chronik-types", "chronik-io", "chronik-client"],
+        &[
+            "chronik-config",
+            "chronik-types",
+            "chronik-io",
+            "chronik-client",
+        ],
     ),
     (
         "chronik-bench",
         &[
+            "chronik-config",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",
@@ -217,6 +246,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-import",
         &[
+            "chronik-config",
             "chronik-access",
             "chronik-records",
             "chronik-registry",
@@ -233,6 +263,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-cli",
         &[
+            "chronik-config",
             "chronik-findings",
             "chronik-types",
             "chronik-protocol",
@@ -261,6 +292,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik",
         &[
+            "chronik-config",
             "chronik-findings",
             "chronik-types",
             "chronik-io",
@@ -338,6 +370,7 @@ const PURE: &[&str] = &[
     "chronik-iceberg",
     "chronik-findings",
     "chronik-regex",
+    "chronik-config",
     "chronik-metrics",
 ];
 const IMPURE: &[&str] = &[

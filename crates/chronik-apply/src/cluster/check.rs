@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{ClientError, ConfigChange, ConfigTarget, Operation};
+use chronik_config::{GROUP_CONFIGS, TOPIC_CONFIGS, name};
 use chronik_controller::acl::AclOperation;
-use chronik_controller::group_config::GROUP_CONFIGS;
-use chronik_controller::topic_config::TOPIC_CONFIGS;
 use chronik_deletions::{Preview, affects_topics, short_retentions};
 use chronik_settings::nearest;
 use chronik_types::words::{counted, some_of};
@@ -210,7 +209,7 @@ impl Cluster<'_> {
 /// Whether the change removes `retention.ms` or `log.retention.ms`. The topic may then fall back to
 /// `log.retention.hours`, which Kafka does not report among its synonyms.
 fn can_expose_default_retention(change: &ConfigChange) -> bool {
-    matches!(change, ConfigChange::Delete(name) if name == "retention.ms" || name == "log.retention.ms")
+    matches!(change, ConfigChange::Delete(name) if name == name::RETENTION_MS || name == name::LOG_RETENTION_MS)
 }
 
 /// Formats a refusal. The message points to the line of the setting that the error names, and suggests the setting that

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{ClientError, ConfigEntry, ConfigSource, ConfigTarget};
+use chronik_config::{name, topic_config};
 use chronik_controller::acl::Acl;
 use chronik_controller::registry_topic;
-use chronik_controller::topic_config::topic_config;
 use chronik_protocol::ApiKey;
 use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
@@ -246,14 +246,17 @@ fn needs_export(entry: &ConfigEntry, parts: &[Part]) -> bool {
         ConfigSource::Cluster => !parts.contains(&Part::Cluster),
         // Kafka reports the values of `log.retention.hours` and similar settings as defaults, even if they are
         // configured.
-        ConfigSource::Default => {
-            ["retention.ms", "segment.ms", "segment.jitter.ms"].contains(&entry.name.as_str())
-        }
+        ConfigSource::Default => [
+            name::RETENTION_MS,
+            name::SEGMENT_MS,
+            name::SEGMENT_JITTER_MS,
+        ]
+        .contains(&entry.name.as_str()),
         _ => true,
     };
     let known = topic_config(&entry.name).zip(entry.value.as_deref());
     is_configured
-        && known.is_some_and(|(row, value)| value != row.default && row.validate(value).is_ok())
+        && known.is_some_and(|(row, value)| value != row.default && row.check(value).is_ok())
 }
 
 fn overrides(entries: Vec<ConfigEntry>, source: ConfigSource) -> Overrides {

@@ -1,8 +1,8 @@
 //! Plans topics, and the settings of topics, groups and the cluster.
 
 use chronik_client::{ConfigChange, ConfigTarget, NewTopic};
-use chronik_controller::broker_config::{BROKER_CONFIGS, broker_effect};
-use chronik_controller::topic_config::{list, topic_config};
+use chronik_config::name::CLEANUP_POLICY;
+use chronik_config::{BROKER_CONFIGS, broker_effect, list, topic_config};
 use chronik_controller::{table, topic_import};
 use chronik_deletions::{affects_topics, short_retentions};
 use chronik_settings::broker::MIN_ISR;
@@ -13,8 +13,6 @@ use crate::change::Change;
 use crate::items::Key;
 use crate::spec::{Listed, Origin, Settings, Spec, Topic};
 use crate::state::{Overrides, State, TopicState, is_operational};
-
-const POLICY: &str = "cleanup.policy";
 
 impl Plan {
     /// Plans the changes to topics and settings. Topic overrides are set before the cluster default changes, and are
@@ -33,9 +31,9 @@ impl Plan {
             // the default retention then begins to apply to the topic.
             match change {
                 ConfigChange::Set(name, value) => {
-                    name == POLICY && value.contains("delete") && changes_retention
+                    name == CLEANUP_POLICY && value.contains("delete") && changes_retention
                 }
-                ConfigChange::Delete(name) if name == POLICY => changes_retention,
+                ConfigChange::Delete(name) if name == CLEANUP_POLICY => changes_retention,
                 ConfigChange::Delete(_) => {
                     of_cluster.iter().any(|other| Some(other.name()) == synonym)
                 }

@@ -1,7 +1,8 @@
 //! Whether a cluster applies the ACLs of `Group:` principals.
 
 use chronik_client::{Client, ClientError, ConfigTarget};
-use chronik_settings::oidc::ISSUER;
+use chronik_config::name;
+use chronik_config::name::OIDC_ISSUER;
 use chronik_settings::sasl::{GROUPS_CLAIM, groups_requirement};
 use chronik_types::NodeId;
 
@@ -26,7 +27,8 @@ pub(crate) async fn nodes_without_groups(client: &Client) -> Result<Vec<NodeId>,
                         .is_some_and(|value| !value.trim().is_empty())
             })
         };
-        let has_only_sign_ons = is_set(ISSUER) && !is_set("sasl.oauthbearer.jwks.endpoint.url");
+        let has_only_sign_ons =
+            is_set(OIDC_ISSUER) && !is_set(name::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL);
         if !is_set(GROUPS_CLAIM) && !has_only_sign_ons {
             nodes.push(*node);
         }

@@ -13,12 +13,12 @@ use chronik_apply::{
     Caller, Cluster, DevelopmentNode, Error, PasswordCheck, PasswordSource, Purpose, Spec,
 };
 use chronik_client::{Client, ClientOptions, ScramMechanism, Secret, address_of, node_transport};
+use chronik_config::name::APPLY;
 use chronik_controller::MetadataImage;
 use chronik_controller::applied_files::{AppliedFiles, Items};
 use chronik_io::task::{BoxFuture, LocalBoxFuture};
 use chronik_registry_client::Registry;
 use chronik_settings::NodeConfig;
-use chronik_settings::startup_topics::APPLY;
 use chronik_types::NodeId;
 
 use super::{checked_plan, explain, files};
@@ -112,7 +112,7 @@ fn has_pipe(path: &PathBuf) -> bool {
 
 impl StartupFiles {
     pub(crate) fn check(config: &NodeConfig) -> Result<(), Failure> {
-        match config.text(APPLY.name) {
+        match config.text(APPLY) {
             "" => Ok(()),
             path => read(&path.into(), None).map(drop),
         }
@@ -125,7 +125,7 @@ impl StartupFiles {
         is_for_development: bool,
         are_required: bool,
     ) -> Result<Option<Self>, Failure> {
-        let path = match config.text(APPLY.name) {
+        let path = match config.text(APPLY) {
             "" => return Ok(None),
             path => PathBuf::from(path),
         };

@@ -7,6 +7,7 @@
 
 use std::convert::Infallible;
 
+use chronik_config::name;
 use chronik_io::ExitCode;
 use chronik_settings::{Endpoint, NodeConfig};
 use clap::{Arg, ArgMatches};
@@ -80,7 +81,7 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
 
 /// Returns the addresses that a node advertises to clients, as far as its configuration states them explicitly.
 fn advertised_addresses(config: &NodeConfig) -> Vec<String> {
-    if config.advertised.is_empty() && config.given("listeners").is_none() {
+    if config.advertised.is_empty() && config.given(name::LISTENERS).is_none() {
         return Vec::new();
     }
     let listeners = config.listeners.iter();

@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use chronik_config::name;
+use chronik_config::name::{REMOTE_INSTANCE_CREDENTIALS, REMOTE_URL};
 use chronik_io::store::StoreUrl;
 use chronik_io::text::{decode_config, decode_secret, is_placeholder};
 use chronik_security::sasl::{credentials_file, keys};
-use chronik_settings::{Setting, alerts};
+use chronik_settings::Setting;
 use chronik_types::words::shell_word;
 use clap::{ArgMatches, Args as _, Command, ValueHint};
 use serde::Serialize;
@@ -24,9 +26,6 @@ use crate::connection::secret;
 use crate::new_files::{self, NewFile};
 use crate::tls::{Authority, CA, CA_KEY};
 use crate::{Outcome, failure, output, text_file, usage};
-
-const BACKUP_URL: &str = "chronik.remote.url";
-const INSTANCE_CREDENTIALS: &str = "chronik.remote.instance.credentials";
 
 const HELP: &str = "\
 Every listener gets TLS, and clients need a SCRAM login and ACLs. Nothing connects to the hosts: copy each folder to
@@ -150,16 +149,16 @@ fn plan_hosts(options: &Options, dir: &Path, name: &str) -> Result<Vec<PlannedHo
         .map(|index| format!("{}@{}", index + 1, internal(index)))
         .collect();
     shared.set(VOTERS, listed)?;
-    shared.set(alerts::CLUSTER_NAME, name)?;
+    shared.set(name::ALERTS_CLUSTER_NAME, name)?;
     if let Some(url) = &options.backup {
-        shared.set(BACKUP_URL, url.to_string())?;
+        shared.set(REMOTE_URL, url.to_string())?;
     }
     if options.instance_credentials {
-        shared.set(INSTANCE_CREDENTIALS, true)?;
+        shared.set(REMOTE_INSTANCE_CREDENTIALS, true)?;
     }
     for (setting, flag) in [
-        (alerts::URL, &options.alerts),
-        (alerts::HEARTBEAT_URL, &options.heartbeat),
+        (name::ALERTS_URL, &options.alerts),
+        (name::ALERTS_HEARTBEAT_URL, &options.heartbeat),
     ] {
         let variable = Setting::by_name(setting)
             .expect("it is in the table")
@@ -252,10 +251,10 @@ fn check_repetition(hosts: &[PlannedHost], existing: &[HostFolder]) -> Result<()
         }
         let options = [
             RACK,
-            BACKUP_URL,
-            INSTANCE_CREDENTIALS,
-            alerts::URL,
-            alerts::HEARTBEAT_URL,
+            REMOTE_URL,
+            REMOTE_INSTANCE_CREDENTIALS,
+            name::ALERTS_URL,
+            name::ALERTS_HEARTBEAT_URL,
         ];
         if let Some(name) = options.into_iter().find(differs) {
             return Err(format!(

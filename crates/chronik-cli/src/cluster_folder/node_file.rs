@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use chronik_config::name;
+use chronik_config::name::{ADVERTISED_LISTENERS, INTERNAL_ADVERTISED_LISTENER};
 use chronik_io::text::decode_config;
 use chronik_settings::Endpoint;
 use toml::Value;
@@ -11,18 +13,16 @@ use toml::Value;
 use super::host::{Host, INTERNAL_PORT};
 use crate::{config_sources, text_file};
 
-pub(crate) const NODE_ID: &str = "node.id";
-pub(crate) const DATA_DIR: &str = "log.dirs";
-pub(crate) const RACK: &str = "broker.rack";
-pub(crate) const VOTERS: &str = "chronik.voters";
-pub(crate) const JOIN: &str = "chronik.join";
-const ADVERTISED: &str = "advertised.listeners";
-const INTERNAL_ADVERTISED: &str = "chronik.internal.advertised.listener";
+pub(crate) const NODE_ID: &str = name::NODE_ID;
+pub(crate) const DATA_DIR: &str = name::LOG_DIRS;
+pub(crate) const RACK: &str = name::BROKER_RACK;
+pub(crate) const VOTERS: &str = name::VOTERS;
+pub(crate) const JOIN: &str = name::JOIN;
 const LISTENERS: [&str; 4] = [
-    "listeners",
-    "chronik.internal.listener",
-    "chronik.http.listener",
-    "chronik.registry.listener",
+    name::LISTENERS,
+    name::INTERNAL_LISTENER,
+    name::HTTP_LISTENER,
+    name::REGISTRY_LISTENER,
 ];
 
 const TEMPLATE: &str = include_str!("chronik.toml");
@@ -66,11 +66,11 @@ impl NodeFile {
 
     /// The address that the node advertises on its first client listener.
     pub(crate) fn kafka_endpoint(&self) -> Option<Endpoint> {
-        Endpoint::parse(self.get(ADVERTISED)?.split(',').next()?.trim()).ok()
+        Endpoint::parse(self.get(ADVERTISED_LISTENERS)?.split(',').next()?.trim()).ok()
     }
 
     pub(crate) fn internal_address(&self) -> Option<&str> {
-        self.get(INTERNAL_ADVERTISED)
+        self.get(INTERNAL_ADVERTISED_LISTENER)
     }
 
     /// Whether a setting has a file of this name as its value.
@@ -139,7 +139,7 @@ impl NodeFile {
             .unwrap_or_default();
         for name in LISTENERS
             .into_iter()
-            .chain([ADVERTISED, INTERNAL_ADVERTISED])
+            .chain([ADVERTISED_LISTENERS, INTERNAL_ADVERTISED_LISTENER])
         {
             let Some(listeners) = self.get(name) else {
                 continue;
@@ -168,11 +168,8 @@ impl NodeFile {
             .internal_address()
             .is_none_or(|address| !address.contains(&host.name))
         {
-            self.set(
-                "chronik.internal.listener",
-                host.listen_address(INTERNAL_PORT),
-            )?;
-            self.set(INTERNAL_ADVERTISED, host.address(INTERNAL_PORT))?;
+            self.set(name::INTERNAL_LISTENER, host.listen_address(INTERNAL_PORT))?;
+            self.set(INTERNAL_ADVERTISED_LISTENER, host.address(INTERNAL_PORT))?;
         }
         Ok(())
     }

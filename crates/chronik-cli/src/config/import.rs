@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_config::name;
+use chronik_config::name::AUTHORIZER_CLASS_NAME;
 use chronik_io::ExitCode;
 use chronik_settings::{
     Kind, Setting, Source, broker_setting_effect, check_unknown_restriction, is_kept_by_cluster,
@@ -21,10 +23,10 @@ use super::super::{Failure, Outcome};
 /// The settings that `config import` also accepts as flags, because a Chronik cluster needs them and a Kafka file may
 /// lack them.
 const FLAGS: [&str; 4] = [
-    "chronik.voters",
-    "chronik.join",
-    "chronik.internal.listener",
-    "chronik.cluster.secret.file",
+    name::VOTERS,
+    name::JOIN,
+    name::INTERNAL_LISTENER,
+    name::CLUSTER_SECRET_FILE,
 ];
 
 pub(super) fn command() -> Command {
@@ -72,8 +74,6 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     out.bytes(toml.as_bytes())?;
     out.flush()
 }
-
-const AUTHORIZER: &str = "authorizer.class.name";
 
 /// The result of converting a file.
 #[derive(Debug)]
@@ -125,19 +125,22 @@ fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Importe
     let has_secrets = kept.iter().any(config_sources::is_secret);
     if !lines
         .keys()
-        .any(|name| name.starts_with("chronik.cluster.secret"))
+        .any(|name| name.starts_with(name::CLUSTER_SECRET))
     {
         kept.extend(secret);
     }
     let config = config_sources::resolve(kept)?;
-    crate::log_filter::directives(config.text("chronik.log.level"))?;
+    crate::log_filter::directives(config.text(name::LOG_LEVEL))?;
     remarks.extend(config_sources::temporary::check(&config).unwrap_or_else(|why| vec![why]));
     // Kafka has no ACLs without an authorizer, so its clients have none. An admin would imply them here.
-    if config.sasl.is_http_login_required && config.given(AUTHORIZER).is_none() {
-        lines.insert(AUTHORIZER.to_owned(), format!("{AUTHORIZER:?} = \"\"\n"));
+    if config.sasl.is_http_login_required && config.given(AUTHORIZER_CLASS_NAME).is_none() {
+        lines.insert(
+            AUTHORIZER_CLASS_NAME.to_owned(),
+            format!("{AUTHORIZER_CLASS_NAME:?} = \"\"\n"),
+        );
         remarks.push(format!(
-            "{AUTHORIZER}: written as empty, so every user has full access, as in Kafka; remove the line and set \
-             chronik.admin.password.file to turn ACLs on"
+            "{AUTHORIZER_CLASS_NAME}: written as empty, so every user has full access, as in Kafka; remove the line \
+             and set chronik.admin.password.file to turn ACLs on"
         ));
     }
     let toml = lines.into_values().collect();
@@ -168,7 +171,7 @@ fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String,
         ));
     }
     match name {
-        "log.dirs" => {
+        name::LOG_DIRS => {
             let mut directories = kafka::items(&value);
             let first = directories.next().ok_or("log.dirs: must name a directory")?;
             if directories.next().is_some() {
@@ -177,7 +180,7 @@ fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String,
             }
             return Ok(first.to_owned());
         }
-        "min.insync.replicas" => remarks.push(format!(
+        name::MIN_INSYNC_REPLICAS => remarks.push(format!(
             "{name}: only initialises the cluster-wide value if that is unset; change it later with `chronik config \
              set --cluster`"
         )),
@@ -190,7 +193,7 @@ fn to_toml(setting: &Setting, plain: String) -> String {
     match (setting.kind, plain.parse::<i64>()) {
         (Kind::Bool, _) => plain,
         // Print the parsed number instead of the original text, because TOML does not allow leading zeros.
-        (Kind::Int(..) | Kind::Optional(..), Ok(number)) => number.to_string(),
+        (Kind::Int(..) | Kind::Double(..) | Kind::GzipLevel, Ok(number)) => number.to_string(),
         _ => toml::Value::String(plain).to_string(),
     }
 }

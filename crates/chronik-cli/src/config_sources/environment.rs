@@ -8,6 +8,7 @@ mod image;
 
 use std::ffi::OsString;
 
+use chronik_config::name;
 use chronik_settings::{
     SETTINGS, Setting, Source, broker_setting_effect, check_unknown_restriction, nearest,
 };
@@ -59,7 +60,7 @@ pub(super) fn read(
             // An empty variable counts as not set. The exception is `ssl.endpoint.identification.algorithm`, where an
             // empty value turns host name verification off.
             let is_unset =
-                value.is_empty() && !name.ends_with("ssl.endpoint.identification.algorithm");
+                value.is_empty() && !name.ends_with(name::SSL_ENDPOINT_IDENTIFICATION_ALGORITHM);
             if is_unset || !kafka::is_known(&name) {
                 check_unknown(suffix)?;
                 match kafka::warning(&name) {
@@ -102,11 +103,11 @@ pub(super) fn suffix_of(name: &str) -> String {
 /// Converts the part of a variable name after `KAFKA_` to a setting name, as Kafka's image does.
 fn kafka_name(suffix: &str) -> String {
     if suffix == "LOG4J_ROOT_LOGLEVEL" {
-        return "chronik.log.level".to_owned();
+        return name::LOG_LEVEL.to_owned();
     }
     // Kafka's own image does not have this variable, but many compose files use it.
     if suffix == "CREATE_TOPICS" {
-        return "chronik.create.topics".to_owned();
+        return name::CREATE_TOPICS.to_owned();
     }
     let name = suffix.to_lowercase().replace('_', ".");
     name.replace("...", "-").replace("..", "_")

@@ -3,6 +3,8 @@
 //! `start`, `config check` and `config import` share this translation. A listener that Kafka reserves for controllers
 //! never serves clients, and a member of a cluster never becomes a single-node cluster.
 
+use chronik_config::name;
+use chronik_config::name::ADVERTISED_LISTENERS;
 use chronik_settings::{
     Endpoint, RENAMED, SETTINGS, Setting, Source, broker_setting_effect, is_kept_by_cluster,
     nearest, without_unit,
@@ -12,8 +14,7 @@ mod internal_security;
 
 use super::RawSettings;
 
-const LISTENERS: &str = "listeners";
-const ADVERTISED: &str = "advertised.listeners";
+const LISTENERS: &str = name::LISTENERS;
 const CONTROLLER_NAMES: &str = "controller.listener.names";
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
@@ -69,7 +70,7 @@ impl Translation<'_> {
         self.default_listeners();
         let own = self.own_endpoints();
         let controller = self.client_listeners()?;
-        if self.text("chronik.voters").is_empty() && self.text("chronik.join").is_empty() {
+        if self.text(name::VOTERS).is_empty() && self.text(name::JOIN).is_empty() {
             if is_broker_only {
                 return Err(format!(
                     "{ROLES}: this broker belongs to a cluster with separate controllers, which Chronik does not \
@@ -119,7 +120,10 @@ impl Translation<'_> {
 
     fn aliases(&mut self) -> Result<(), String> {
         let numbers = RENAMED.map(|(alias, name, factor)| (alias, name, Some(factor)));
-        for (alias, name, factor) in numbers.into_iter().chain([("log.dir", "log.dirs", None)]) {
+        for (alias, name, factor) in numbers
+            .into_iter()
+            .chain([("log.dir", name::LOG_DIRS, None)])
+        {
             while let Some(index) = self.given.iter().position(|(other, ..)| other == alias) {
                 let (_, value, source) = self.given.remove(index);
                 if self.given.iter().any(|(n, _, s)| n == name && *s == source) {
@@ -142,7 +146,8 @@ impl Translation<'_> {
     /// Sets `listeners` to Kafka's default if a Kafka configuration has advertised listeners or voters but no
     /// `listeners`. Such a configuration relies on Kafka's default, which differs from Chronik's.
     fn default_listeners(&mut self) {
-        let (listeners, source) = match self.get(ADVERTISED).or_else(|| self.get(VOTERS)) {
+        let (listeners, source) = match self.get(ADVERTISED_LISTENERS).or_else(|| self.get(VOTERS))
+        {
             // Kafka's image listens on every interface at the advertised ports.
             Some((advertised, source @ Source::KafkaEnvironment)) if advertised.contains("://") => {
                 let listeners = items(advertised).filter_map(|item| {
@@ -161,7 +166,7 @@ impl Translation<'_> {
 
     /// Every address that the node listens on or advertises.
     fn own_endpoints(&self) -> Vec<Endpoint> {
-        let all = items(self.text(LISTENERS)).chain(items(self.text(ADVERTISED)));
+        let all = items(self.text(LISTENERS)).chain(items(self.text(ADVERTISED_LISTENERS)));
         all.filter_map(|item| Endpoint::parse(item).ok()).collect()
     }
 
@@ -174,7 +179,7 @@ impl Translation<'_> {
         };
         let listeners = self.text(LISTENERS).to_owned();
         let mut controller = None;
-        for setting in [LISTENERS, ADVERTISED] {
+        for setting in [LISTENERS, ADVERTISED_LISTENERS] {
             let Some((list, source)) = self.get(setting) else {
                 continue;
             };
@@ -193,7 +198,7 @@ impl Translation<'_> {
                     if setting == LISTENERS && controller.is_none() {
                         controller = Endpoint::parse(item).ok();
                     }
-                } else if setting == ADVERTISED
+                } else if setting == ADVERTISED_LISTENERS
                     && item.contains("://:")
                     && items(&listeners).any(|listener| listener == item)
                 {
@@ -245,7 +250,9 @@ impl Translation<'_> {
         if self.get(ZOOKEEPER).is_some() {
             let why = "the other brokers are known only to ZooKeeper";
             let is_above_one = |name: &str| self.text(name).parse::<i32>().is_ok_and(|n| n > 1);
-            if is_above_one("default.replication.factor") || is_above_one("min.insync.replicas") {
+            if is_above_one(name::DEFAULT_REPLICATION_FACTOR)
+                || is_above_one(name::MIN_INSYNC_REPLICAS)
+            {
                 return Err(format!("{ZOOKEEPER}: {why}; {NAME_THE_CLUSTER}"));
             }
             self.remarks.push(format!(
@@ -261,7 +268,7 @@ impl Translation<'_> {
         source: Source,
         controller: Option<Endpoint>,
     ) -> Result<(), String> {
-        let node = self.get("node.id").map_or("1", |(id, _)| id);
+        let node = self.get(name::NODE_ID).map_or("1", |(id, _)| id);
         let own = items(voters).find_map(|voter| voter.strip_prefix(node)?.strip_prefix('@'));
         let Some(own) = own else {
             return Err(format!(
@@ -273,7 +280,7 @@ impl Translation<'_> {
             return Ok(());
         }
         self.note(format!("{VOTERS}: converted to chronik.voters"));
-        self.set_default("chronik.voters", voters.to_owned(), source);
+        self.set_default(name::VOTERS, voters.to_owned(), source);
         let Some((listener, own)) = controller.zip(Endpoint::parse(own).ok()) else {
             return Ok(());
         };
@@ -281,8 +288,8 @@ impl Translation<'_> {
         // explicit settings only if Kafka's controller listener has a different address.
         if listener.port != own.port || !(listener.is_wildcard() || listener.host == own.host) {
             let advertised = own.address().to_ascii_lowercase();
-            self.set_default("chronik.internal.listener", listener.address(), source);
-            self.set_default("chronik.internal.advertised.listener", advertised, source);
+            self.set_default(name::INTERNAL_LISTENER, listener.address(), source);
+            self.set_default(name::INTERNAL_ADVERTISED_LISTENER, advertised, source);
         }
         Ok(())
     }

@@ -2,11 +2,12 @@
 //!
 //! The node ID equals the ordinal, so that an operator who removes node N removes pod N.
 
+use chronik_config::name;
 use chronik_settings::{Setting, Source};
 
 use super::{RawSettings, kafka};
 
-const NAME: &str = "chronik.node.id.from.hostname";
+const NAME: &str = name::NODE_ID_FROM_HOSTNAME;
 
 /// Adds `node.id`, and `chronik.join` for a node that is not a voter.
 pub(super) fn apply(given: &mut RawSettings, host: &str) -> Result<(), String> {
@@ -17,7 +18,7 @@ pub(super) fn apply(given: &mut RawSettings, host: &str) -> Result<(), String> {
     let Some((_, source)) = get(given, NAME).filter(|(text, _)| is_true(text)) else {
         return Ok(());
     };
-    if let Some((_, other)) = get(given, "node.id").or_else(|| get(given, "broker.id")) {
+    if let Some((_, other)) = get(given, name::NODE_ID).or_else(|| get(given, "broker.id")) {
         return Err(format!(
             "{NAME} ({source}): node.id is also set ({other}); set only one of them"
         ));
@@ -27,17 +28,17 @@ pub(super) fn apply(given: &mut RawSettings, host: &str) -> Result<(), String> {
             "{NAME} ({source}): the host name {host:?} does not end in -NUMBER, as chronik-0 does"
         )
     })?;
-    let voters = get(given, "chronik.voters").map_or("", |(text, _)| text);
+    let voters = get(given, name::VOTERS).map_or("", |(text, _)| text);
     let voters: Vec<_> = kafka::items(voters)
         .filter_map(|voter| voter.split_once('@'))
         .collect();
     let is_voter = voters.iter().any(|(voter, _)| voter.parse() == Ok(id));
-    if !is_voter && !voters.is_empty() && get(given, "chronik.join").is_none() {
+    if !is_voter && !voters.is_empty() && get(given, name::JOIN).is_none() {
         let addresses: Vec<_> = voters.iter().map(|(_, address)| *address).collect();
         let join = addresses.join(",");
-        given.push(("chronik.join".to_owned(), join, source));
+        given.push((name::JOIN.to_owned(), join, source));
     }
-    given.push(("node.id".to_owned(), id.to_string(), source));
+    given.push((name::NODE_ID.to_owned(), id.to_string(), source));
     Ok(())
 }
 

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use chronik_config::name;
+use chronik_config::name::PATHS_RELATIVE_TO_FILE;
 use chronik_settings::{Kind, Setting};
 use chronik_types::CollectBTree;
 
 use super::RawSettings;
-
-const RELATIVE_TO_FILE: &str = "chronik.paths.relative.to.file";
 
 fn is_path(setting: &str) -> bool {
     Setting::find(setting).is_some_and(|row| row.kind == Kind::Path)
@@ -20,7 +20,7 @@ fn is_path(setting: &str) -> bool {
 /// Makes the relative paths among the settings of `file` start at its directory, if the file asks for that.
 pub(super) fn resolve_against_file(given: &mut RawSettings, file: &Path) -> Result<(), String> {
     let is_wanted = |name: &str, value: &str| {
-        name == RELATIVE_TO_FILE && value.trim().eq_ignore_ascii_case("true")
+        name == PATHS_RELATIVE_TO_FILE && value.trim().eq_ignore_ascii_case("true")
     };
     if !given.iter().any(|(name, value, _)| is_wanted(name, value)) {
         return Ok(());
@@ -51,7 +51,7 @@ pub(super) fn expand_all(
         let Some((name, value, source)) = values.max_by_key(|(.., source)| *source) else {
             continue;
         };
-        let is_data_dir = name.as_str() == "log.dirs";
+        let is_data_dir = name.as_str() == name::LOG_DIRS;
         let meant = if is_data_dir {
             only_directory(value).and_then(expand)
         } else {

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use chronik_config::name;
 use chronik_io::store::StoreUrl;
 use chronik_settings::NodeConfig;
 
@@ -30,10 +31,10 @@ pub(crate) fn check(config: &NodeConfig) -> Result<Vec<String>, String> {
         (name, path.map(Path::new))
     };
     let directories = [
-        given("log.dirs"),
-        given("chronik.journal.dir"),
-        ("chronik.remote.url", backup),
-        ("chronik.table.url", tables),
+        given(name::LOG_DIRS),
+        given(name::JOURNAL_DIR),
+        (name::REMOTE_URL, backup),
+        (name::TABLE_URL, tables),
     ];
     let mut warnings = Vec::new();
     for (name, path) in directories {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use chronik_config::name;
 use chronik_io::text::decode_config;
 use clap::{ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
@@ -61,12 +62,12 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
                 "the Kubernetes node {name} has no label {label}; add it, or change the chart's rack.label"
             ))
         })?;
-        settings.insert("broker.rack", rack.to_owned());
+        settings.insert(name::BROKER_RACK, rack.to_owned());
     }
     if let Some((service, others)) = text("service").zip(text("advertise")) {
         let external = wait_for_address(&api, service, text("host"), value(args, "wait")).await?;
         let listeners = format!("{others},EXTERNAL://{external}");
-        settings.insert("advertised.listeners", listeners);
+        settings.insert(name::ADVERTISED_LISTENERS, listeners);
     }
     let from: PathBuf = value(args, "from");
     let to: PathBuf = value(args, "to");

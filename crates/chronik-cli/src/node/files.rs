@@ -16,6 +16,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use chronik_config::name;
 use chronik_io::text::decode_config;
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
@@ -88,8 +89,8 @@ fn is_same_text(one: &[u8], other: &[u8]) -> bool {
 
 fn is_rotating(settings: &NodeFile) -> bool {
     [
-        "chronik.cluster.previous.secret",
-        "chronik.cluster.previous.secret.file",
+        name::CLUSTER_PREVIOUS_SECRET,
+        name::CLUSTER_PREVIOUS_SECRET_FILE,
     ]
     .iter()
     .any(|name| settings.get(name).is_some())

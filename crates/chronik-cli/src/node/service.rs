@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use chronik_config::name;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
@@ -91,8 +92,8 @@ pub(super) fn volumes_drop_in(data_dir: &Path, settings: &NodeFile) -> String {
             .replace('"', "\\\"");
         format!("\"{}\"", text.replace('%', "%%"))
     };
-    let journal = settings.get("chronik.journal.dir").map(PathBuf::from);
-    let stores = ["chronik.remote.url", "chronik.table.url"]
+    let journal = settings.get(name::JOURNAL_DIR).map(PathBuf::from);
+    let stores = [name::REMOTE_URL, name::TABLE_URL]
         .into_iter()
         .filter_map(|name| {
             let path = settings.get(name)?.strip_prefix("file://")?;

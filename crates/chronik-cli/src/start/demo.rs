@@ -10,6 +10,7 @@ use std::time::Duration;
 use chronik_client::{
     Client, Delivery, GroupOffsets, NewTopic, Producer, ProducerOptions, ProducerRecord,
 };
+use chronik_config::name;
 use chronik_io::Rng;
 use chronik_registry_client::{Definition, Encoder, HttpTransport, Login, Registry};
 use chronik_types::words::shell_word;
@@ -47,10 +48,7 @@ impl Demo {
     /// Creates the topic with its schema, its table, its group and the first orders.
     pub(super) async fn set_up(kafka: &[String], registry_url: &str) -> Result<Self, String> {
         let client = Client::connect(kafka).await.map_err(text)?;
-        let configs = [
-            ("chronik.table", "append"),
-            ("chronik.table.interval.ms", "10000"),
-        ];
+        let configs = [(name::TABLE, "append"), (name::TABLE_INTERVAL_MS, "10000")];
         let topic = NewTopic {
             name: TOPIC.to_owned(),
             partitions: Some(PARTITIONS),

@@ -17,10 +17,8 @@ use serde_json::json;
 use super::super::output::{Output, node_ids, size, table};
 use super::super::{Failure, Outcome, cluster};
 use crate::time::rfc3339;
+use chronik_config::name::DURABILITY;
 use cluster::explain;
-
-/// The setting that defines what an acknowledgement guarantees. It is shown even if it has its default value.
-const DURABILITY: &str = "chronik.durability";
 
 /// A topic with all the details that the command prints.
 struct TopicDescription {

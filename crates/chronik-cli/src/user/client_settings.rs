@@ -372,8 +372,8 @@ mod tests {
                 "basic.auth.user.info": "shop:a\"b\\é",
                 "ssl.ca.location": "/prod/ca.pem",
             }
-            CHRONIK_SASL_PASSWORD='a"b\é' chronik profile set shop --use --save-password \
-                --bootstrap a:9092,b:9092 --tls-ca /prod/ca.pem \
+            CHRONIK_SASL_PASSWORD="a\"b\\é" chronik profile set shop --use --save-password \
+                --bootstrap 'a:9092,b:9092' --tls-ca /prod/ca.pem \
                 --sasl-mechanism SCRAM-SHA-512 --sasl-username shop"#]]
         .assert_eq(&texts.join("\n"));
     }

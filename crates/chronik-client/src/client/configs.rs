@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use chronik_config::name;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::generated::describe_configs_response::DescribeConfigsResult;
@@ -258,7 +259,7 @@ impl Client {
                 let message = result.error_message.as_deref();
                 ClientError::check(api, &name, result.error_code, message)
             };
-            let is_address = |change: &ConfigChange| change.name() == "advertised.listeners";
+            let is_address = |change: &ConfigChange| change.name() == name::ADVERTISED_LISTENERS;
             // Send a change of `advertised.listeners` through the bootstrap servers first, because the broker's current
             // advertised address may be wrong and unreachable.
             if matches!(target, ConfigTarget::Broker(_)) && changes.iter().any(is_address) {

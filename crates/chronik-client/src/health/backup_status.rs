@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_types::words::{counted, some_of, span};
 use chronik_types::{CollectBTree, NodeId, TopicName};
 use serde::Serialize;
@@ -218,7 +219,7 @@ pub struct ShorterWindow<'a> {
 
 impl<'a> ShorterWindow<'a> {
     /// The name of the setting that configures the restore window.
-    pub const SETTING: &'static str = "chronik.remote.restore.window.ms";
+    pub const SETTING: &'static str = name::REMOTE_RESTORE_WINDOW_MS;
 
     /// Returns `None` if there is no backup, or if the window does not become shorter.
     pub fn of(operations: &'a Operations, requested: Duration) -> Option<Self> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use chronik_client::health::ShorterWindow;
 use chronik_client::{ConfigChange, ConfigSource, ConfigTarget, IfMissing};
+use chronik_config::{UpdateMode, broker_config, name};
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::broker_config::{UpdateMode, broker_config};
 use chronik_deletions::{Preview, affects_topics, topics_at_risk};
 use chronik_records::time::rfc3339;
 use chronik_settings::{Scope, plain_value, without_effect};
@@ -174,7 +174,7 @@ async fn preview(call: &Call, target: &ConfigTarget) -> Outcome {
 fn check_min_isr(call: &Call, changes: &[ConfigChange]) -> Result<(), ApiError> {
     let nodes = call.cluster.nodes().len();
     let too_high = changes.iter().find_map(|change| match change {
-        ConfigChange::Set(name, value) if name == "min.insync.replicas" => {
+        ConfigChange::Set(name, value) if name == name::MIN_INSYNC_REPLICAS => {
             value.trim().parse().ok().filter(|min: &usize| *min > nodes)
         }
         _ => None,

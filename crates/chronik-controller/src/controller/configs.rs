@@ -3,23 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_config::name::MIN_INSYNC_REPLICAS;
+use chronik_config::{
+    ConfigType, Setting, broker_config, client_metrics_config, group_config, list, topic_config,
+};
 use chronik_types::ChronikVersion;
 use chronik_types::{CollectBTree, ErrorCode, TopicName};
 
 use super::ControllerSettings;
 use super::elections::update_partitions_for_configs;
 use crate::applied_files::{self, AppliedFiles};
-use crate::broker_config::{broker_config, validate_broker};
-use crate::config_def::MIN_ISR;
+use crate::broker_config::validate_broker;
 use crate::error::{ApiError, ItemResult};
-use crate::group_config::{
-    client_metrics_config, group_config, validate_client_metrics, validate_group,
-};
+use crate::group_config::{validate_client_metrics, validate_group};
 use crate::image::MetadataImage;
 use crate::random::Random;
 use crate::record::{ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
-use crate::topic_config::{ConfigType, list, topic_config, validate_topic};
+use crate::topic_config::validate_topic;
 use crate::{record_losses, registry_topic};
 
 /// The longest name or value of a configuration, in bytes: what Kafka's own records can hold.
@@ -179,7 +180,10 @@ pub(super) fn check_sizes(configs: &BTreeMap<String, String>) -> ItemResult<()> 
     let bytes: usize = texts.map(String::len).sum();
     // `min.insync.replicas` is exempt from the count, because leaders and the controller depend on it and it must
     // always be possible to set.
-    let count = configs.keys().filter(|name| *name != MIN_ISR).count();
+    let count = configs
+        .keys()
+        .filter(|name| *name != MIN_INSYNC_REPLICAS)
+        .count();
     if is_long || count > CONFIGS_MAX || bytes > CONFIGS_BYTES_MAX {
         return Err(too_much(
             "The resource has too many configurations, or they are too long.",
@@ -194,7 +198,8 @@ fn check_min_isr_is_kept(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> ItemResult<()> {
-    let is_gone = before.contains_key(MIN_ISR) && !after.contains_key(MIN_ISR);
+    let is_gone =
+        before.contains_key(MIN_INSYNC_REPLICAS) && !after.contains_key(MIN_INSYNC_REPLICAS);
     if *resource == ConfigResource::ClusterDefault && is_gone {
         return Err(ApiError::new(
             ErrorCode::InvalidConfig,
@@ -218,7 +223,7 @@ fn validate(
     };
     match resource {
         ConfigResource::Topic(_) => validate_topic(all),
-        ConfigResource::Broker(_) if after.contains_key(MIN_ISR) => Err(ApiError::new(
+        ConfigResource::Broker(_) if after.contains_key(MIN_INSYNC_REPLICAS) => Err(ApiError::new(
             ErrorCode::InvalidConfig,
             "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
         )),
@@ -283,17 +288,13 @@ fn check_topic(image: &MetadataImage, name: &TopicName) -> ItemResult<()> {
     }
 }
 
-/// The type and default of a configuration, if the resource's table has it.
-fn row(resource: &ConfigResource, name: &str) -> Option<(ConfigType, &'static str)> {
+/// Looks up a configuration in the resource's table.
+fn row(resource: &ConfigResource, name: &str) -> Option<&'static Setting> {
     match resource {
-        ConfigResource::Topic(_) => topic_config(name).map(|row| (row.kind, row.default)),
-        ConfigResource::Broker(_) | ConfigResource::ClusterDefault => {
-            broker_config(name).map(|row| (row.kind, row.default.unwrap_or("")))
-        }
-        ConfigResource::Group(_) => group_config(name).map(|row| (row.kind, row.default)),
-        ConfigResource::ClientMetrics(_) => {
-            client_metrics_config(name).map(|row| (row.kind, row.default))
-        }
+        ConfigResource::Topic(_) => topic_config(name),
+        ConfigResource::Broker(_) | ConfigResource::ClusterDefault => broker_config(name),
+        ConfigResource::Group(_) => group_config(name),
+        ConfigResource::ClientMetrics(_) => client_metrics_config(name),
     }
 }
 
@@ -318,13 +319,13 @@ fn apply_op(
         return Ok(());
     }
     let config = row(resource, name);
-    if config.map(|(kind, _)| kind) != Some(ConfigType::List) {
+    if config.map(|row| row.config_type) != Some(ConfigType::List) {
         return Err(ApiError::new(
             ErrorCode::InvalidConfig,
             not_a_list(resource, verb, name, config.is_some()),
         ));
     }
-    let default = config.map_or("", |(_, default)| default);
+    let default = config.map_or("", |row| row.default);
     let present = configs.get(name).map_or(default, String::as_str);
     let mut items: Vec<_> = list(present).collect();
     // An empty value counts as one empty item, which the validation of most lists then rejects.
@@ -381,17 +382,15 @@ pub(super) fn check_levels(
     image: &MetadataImage,
     configs: &BTreeMap<String, String>,
 ) -> ItemResult<()> {
-    let gated = [
-        crate::topic_config::FULL_DISK_RETENTION,
-        crate::topic_import::RECOVERED,
-    ];
-    let used = gated.into_iter().find(|name| configs.contains_key(*name));
-    let Some(name) = used.filter(|_| !image.has_level(ChronikVersion::SafeDefaults)) else {
+    let mut used = configs.keys().filter_map(|name| topic_config(name));
+    let is_early =
+        |row: &&Setting| row.level > ChronikVersion::Baseline && !image.has_level(row.level);
+    let Some(Setting { name, level, .. }) = used.find(is_early) else {
         return Ok(());
     };
     let text = format!(
         "{name} needs level {} of chronik.version. Upgrade all nodes, then run `chronik cluster upgrade`.",
-        ChronikVersion::SafeDefaults as i16
+        *level as i16
     );
     Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
 }

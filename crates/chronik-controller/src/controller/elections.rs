@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_config::name;
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 
 use super::topics::excessive;
@@ -219,7 +220,10 @@ pub(super) fn update_partitions_for_configs(
     image: &MetadataImage,
     records: &mut Vec<MetadataRecord>,
 ) {
-    const NAMES: &[&str] = &["min.insync.replicas", "unclean.leader.election.enable"];
+    const NAMES: &[&str] = &[
+        name::MIN_INSYNC_REPLICAS,
+        name::UNCLEAN_LEADER_ELECTION_ENABLE,
+    ];
     let resources: BTreeSet<_> = records
         .iter()
         .filter_map(|record| match record {

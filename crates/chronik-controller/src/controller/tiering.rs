@@ -2,18 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use chronik_config::name::REMOTE_LOG_DELETE_ON_DISABLE;
+use chronik_config::{invalid_value, list, name, topic_config};
 use chronik_types::{ErrorCode, TopicName};
 
 use super::ControllerSettings;
-use crate::config_def::invalid_value;
 use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
 use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
 use crate::tiering::{COPY_DISABLED, ENABLED, STORE, store_refusal};
-use crate::topic_config::{list, topic_config};
-
-const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 const NO_STORE: &str = "Tiered Storage functionality is disabled in the broker. \
                         Topic cannot be configured with remote log storage. \
@@ -52,7 +50,7 @@ pub(super) fn complete(
         return Err(store_refusal());
     }
     if !is_on(after, ENABLED) {
-        return if was_enabled && !is_on(after, DELETE_ON_DISABLE) {
+        return if was_enabled && !is_on(after, REMOTE_LOG_DELETE_ON_DISABLE) {
             invalid(NOT_DELETED)
         } else {
             Ok(())
@@ -97,7 +95,7 @@ fn check_enabled(
             "The cluster writes {topic}, so it cannot be tiered."
         ));
     }
-    if list(value("cleanup.policy").unwrap_or_default()).any(|policy| policy == "compact") {
+    if list(value(name::CLEANUP_POLICY).unwrap_or_default()).any(|policy| policy == "compact") {
         return invalid(COMPACTED);
     }
     let backup = crate::backup::ENABLED;
@@ -106,7 +104,7 @@ fn check_enabled(
             "Tiered storage reads from the backup, so it needs {backup}=true."
         ));
     }
-    for total in ["retention.bytes", "retention.ms"] {
+    for total in [name::RETENTION_BYTES, name::RETENTION_MS] {
         let local = format!("local.{total}");
         let number = |name: &str| {
             value(name)

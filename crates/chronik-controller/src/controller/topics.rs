@@ -11,7 +11,6 @@ use chronik_types::{
 
 use super::Controller;
 use super::configs::check_sizes;
-use crate::config_def::CLUSTER_METADATA;
 use crate::error::{ApiError, ItemResult};
 use crate::growth;
 use crate::image::{MetadataImage, TopicImage};
@@ -21,6 +20,7 @@ use crate::record::{
     ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord, PartitionRegistration,
 };
 use crate::registry_topic;
+use crate::registry_topic::CLUSTER_METADATA;
 use crate::request::{CreatableTopic, CreateTopics, DeleteTopics, TopicRef};
 use crate::response::{CreatedTopic, DeletedTopic};
 use crate::topic_config::validate_topic;

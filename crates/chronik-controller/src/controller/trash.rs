@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_config::name;
 use chronik_types::{ErrorCode, LeaderEpoch, PartitionId, TopicId, TopicName, Uuid};
 
 use crate::error::{ApiError, ItemResult};
@@ -13,12 +14,12 @@ use crate::trash::{
 
 /// The settings of topics and of nodes with which retention deletes records.
 const RETENTION: [&str; 6] = [
-    "cleanup.policy",
-    "retention.bytes",
-    "retention.ms",
-    "log.cleanup.policy",
-    "log.retention.bytes",
-    "log.retention.ms",
+    name::CLEANUP_POLICY,
+    name::RETENTION_BYTES,
+    name::RETENTION_MS,
+    name::LOG_CLEANUP_POLICY,
+    name::LOG_RETENTION_BYTES,
+    name::LOG_RETENTION_MS,
 ];
 
 /// A user's trims of one topic within this time are one entry. A trim takes a request to each leader, and some

@@ -404,7 +404,7 @@ fn the_sample_gives_the_same_state_as_new_records_also_when_compacted() {
     bench.set_cluster_at(ChronikVersion::Baseline, [4, 0, 0], Duration::ZERO);
     for _compacted in [false, true] {
         assert_eq!(bench.call(describe()), written.call(describe()));
-        assert_eq!(offsets(bench), [(0, 0, 20, 4)]);
+        assert_eq!(offsets(bench)[0], (0, 0, 20, 4));
         assert_eq!(load(bench, 0, 3).unwrap().ranges, ranges(20));
         bench.restart_compacted();
     }

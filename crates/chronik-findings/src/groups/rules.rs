@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use chronik_config::name;
+
 use super::partition::PartitionTrack;
 use super::track::Track;
 use super::{
@@ -412,10 +414,10 @@ impl<'a> Case<'a> {
         let first = rows[0];
         let expiry = rows[0].log.expiry?;
         let (setting, when) = match expiry.left_ms {
-            Some(0) => ("retention.ms", "at its next check".to_owned()),
-            Some(left) => ("retention.ms", format!("in {}", span(left))),
+            Some(0) => (name::RETENTION_MS, "at its next check".to_owned()),
+            Some(left) => (name::RETENTION_MS, format!("in {}", span(left))),
             None => (
-                "retention.bytes",
+                name::RETENTION_BYTES,
                 format!(
                     "soon, because newer ones take {}% of retention.bytes",
                     expiry.percent

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use chronik_client::{ClientError, ConfigSource, ConfigTarget, ListedGroup, TransactionFilter};
+use chronik_config::name;
 use chronik_controller::registry_topic;
 use chronik_types::words::counted;
 use chronik_types::{CollectBTree, ErrorCode};
@@ -11,17 +12,17 @@ use super::Planner;
 
 /// Settings that name a class for the brokers to load.
 const PLUGINS: [&str; 7] = [
-    "authorizer.class.name",
+    name::AUTHORIZER_CLASS_NAME,
     "alter.config.policy.class.name",
     "client.quota.callback.class",
     "create.topic.policy.class.name",
     "metric.reporters",
-    "principal.builder.class",
-    "sasl.server.callback.handler.class",
+    name::PRINCIPAL_BUILDER_CLASS,
+    name::SASL_SERVER_CALLBACK_HANDLER_CLASS,
 ];
 /// Settings that grant access without ACLs. Only their presence can be checked: Kafka lists them only if they are set,
 /// and hides their values.
-const ACCESS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
+const ACCESS: [&str; 2] = [name::ALLOW_EVERYONE_IF_NO_ACL_FOUND, name::SUPER_USERS];
 /// The packages of Kafka's own classes, for which Chronik has built-in equivalents.
 const STANDARD_PACKAGES: [&str; 2] = ["org.apache.kafka.", "kafka."];
 
@@ -186,7 +187,7 @@ impl Planner {
                     .any(|package| value.starts_with(package));
                 if PLUGINS.iter().any(|suffix| name.ends_with(suffix)) && !is_standard {
                     plugins.push(format!("{name}={value}"));
-                } else if name.ends_with("sasl.enabled.mechanisms") && value == "GSSAPI" {
+                } else if name.ends_with(name::SASL_ENABLED_MECHANISMS) && value == "GSSAPI" {
                     kerberos.push(name.clone());
                 }
             }

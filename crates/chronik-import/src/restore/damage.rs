@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use chronik_controller::topic_config::list;
+use chronik_config::{list, name};
 use chronik_records::time::rfc3339;
 use chronik_remote::{ArchiveError, Backup, CatalogTopic, Damage, PartitionPoint};
 use chronik_types::words::some_of;
@@ -137,7 +137,7 @@ pub(super) fn of_records(topic: &str, id: PartitionId, damage: Damage) -> Damage
 }
 
 pub(super) fn is_compacted(topic: &CatalogTopic) -> bool {
-    let policy = topic.setting("cleanup.policy");
+    let policy = topic.setting(name::CLEANUP_POLICY);
     policy.is_some_and(|policy| list(policy).any(|item| item == "compact"))
 }
 

@@ -8,9 +8,8 @@ use std::time::Duration;
 use chronik_client::health::ShorterWindow;
 use chronik_client::{ClientError, ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 
+use chronik_config::{Hazard, broker_config, name};
 use chronik_controller::applied_files::{AppliedFiles, Items};
-use chronik_controller::broker_config::broker_config;
-use chronik_controller::topic_config::Hazard;
 use chronik_controller::{ConfigResource, MetadataImage};
 
 use super::{PlannedTopic, Restore};
@@ -39,7 +38,7 @@ fn text(target: &ConfigTarget, name: &str, value: &str) -> String {
     // Hide the values of sensitive broker settings. An unknown setting counts as sensitive, because it may be a
     // plug-in's password.
     let is_hidden = matches!(target, ConfigTarget::Cluster | ConfigTarget::Broker(_))
-        && broker_config(name).is_none_or(|row| row.sensitive);
+        && broker_config(name).is_none_or(|row| row.is_sensitive());
     format!(
         "{name}={} for {target}",
         if is_hidden { "(hidden)" } else { value }
@@ -115,8 +114,8 @@ impl Restore<'_> {
         let client = &self.target.client;
         let number = value.trim().parse::<u64>().ok();
         match name {
-            "max.connections.per.ip.overrides" => return Ok(Some("it names machines")),
-            "min.insync.replicas" if number > Some(client.cluster().brokers.len() as u64) => {
+            name::MAX_CONNECTIONS_PER_IP_OVERRIDES => return Ok(Some("it names machines")),
+            name::MIN_INSYNC_REPLICAS if number > Some(client.cluster().brokers.len() as u64) => {
                 return Ok(Some("the target has fewer brokers"));
             }
             ShorterWindow::SETTING => {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_config::{list, name};
 use chronik_controller::table;
-use chronik_controller::topic_config::list;
 use chronik_remote::{Entry, Manifest, PartitionKey};
 use chronik_types::Offset;
 use chronik_types::words::some_of;
@@ -19,10 +19,10 @@ const PARTITIONS_AT_ONCE: usize = 8;
 /// Settings under which a topic deletes no records. The `cleanup.policy` entry must not be applied to `_schemas`, which
 /// is always compacted.
 const NO_DELETION_SETTINGS: [(&str, &str); 4] = [
-    ("cleanup.policy", "delete"),
-    ("retention.ms", "-1"),
-    ("retention.bytes", "-1"),
-    ("unclean.leader.election.enable", "false"),
+    (name::CLEANUP_POLICY, "delete"),
+    (name::RETENTION_MS, "-1"),
+    (name::RETENTION_BYTES, "-1"),
+    (name::UNCLEAN_LEADER_ELECTION_ENABLE, "false"),
 ];
 
 impl PlannedTopic {
@@ -98,7 +98,7 @@ impl Restore<'_> {
                 })
                 .or_else(|| topic.original.setting(name))
         };
-        if !setting("cleanup.policy")
+        if !setting(name::CLEANUP_POLICY)
             .is_some_and(|policy| list(policy).any(|item| item == "delete"))
         {
             return 0;
@@ -108,8 +108,8 @@ impl Restore<'_> {
                 .and_then(|value| value.parse().ok())
                 .unwrap_or(u64::MAX)
         };
-        let oldest = now.saturating_sub_unsigned(limit("retention.ms"));
-        let size_max = limit("retention.bytes");
+        let oldest = now.saturating_sub_unsigned(limit(name::RETENTION_MS));
+        let size_max = limit(name::RETENTION_BYTES);
         let partitions = topic.partitions().map(|(partition_key, point)| async move {
             let excess = point.manifest.bytes().saturating_sub(size_max);
             excess.max(

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_config::name;
 use chronik_records::time::rfc3339;
 use chronik_remote::{CatalogTopic, Cause};
 use chronik_types::{CollectBTree, Timestamp};
@@ -10,7 +11,7 @@ use chronik_types::{CollectBTree, Timestamp};
 use super::{DamagedObject, PlannedTopic, Restore};
 use crate::error::Error;
 
-const SETTING: &str = "chronik.remote.restore.window.ms";
+const SETTING: &str = name::REMOTE_RESTORE_WINDOW_MS;
 
 pub(super) fn check_time(at: Option<Timestamp>, horizon: Timestamp) -> Result<(), Error> {
     match at.filter(|at| *at < horizon) {

@@ -12,8 +12,8 @@
 //! ```
 //!
 //! Any unlisted gap is a corrupt range, which is repaired from another replica. If the file is missing or empty, all
-//! gaps count as corrupt, because segments may have been removed together with the file. Until an upgrade is finalised, the
-//! log may have been compacted before the file existed, so startup lists the log's gaps as valid.
+//! gaps count as corrupt, because segments may have been removed together with the file. Until an upgrade is
+//! finalised, the log may have been compacted before the file existed, so startup lists the log's gaps as valid.
 //!
 //! Out of scope: if the file is corrupt, as it can be after a crash, all gaps are accepted as valid. If a log is
 //! truncated into a gap and then rolled, the gap counts as a corrupt range until another replica has confirmed it.

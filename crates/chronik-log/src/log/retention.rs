@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use chronik_config::name;
 use chronik_io::task::blocking;
 use chronik_types::{Offset, Timestamp};
 use chronik_variants::BrokenVariant;
@@ -301,8 +302,8 @@ impl State {
             expired.count += 1;
             let reason = match (below_start, too_old) {
                 (true, _) => "log start offset",
-                (false, true) => "retention.ms",
-                (false, false) => "retention.bytes",
+                (false, true) => name::RETENTION_MS,
+                (false, false) => name::RETENTION_BYTES,
             };
             expired.last = Some(DeletedSegment {
                 reason,

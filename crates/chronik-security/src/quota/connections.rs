@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_controller::{MetadataImage, QuotaKey};
 use chronik_io::sync::Mutex;
 use chronik_metrics::Scrape;
@@ -67,9 +68,9 @@ impl Limit {
     const fn name(self) -> &'static str {
         match self {
             Self::AddressRate => QuotaKey::ConnectionCreationRate.name(),
-            Self::AddressCount => "max.connections.per.ip",
-            Self::Rate => "max.connection.creation.rate",
-            Self::Count => "max.connections",
+            Self::AddressCount => name::MAX_CONNECTIONS_PER_IP,
+            Self::Rate => name::MAX_CONNECTION_CREATION_RATE,
+            Self::Count => name::MAX_CONNECTIONS,
         }
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_config::stored_value;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
     AlterConfigOp, ApiError, ConfigAlteration, ConfigResource, IncrementalAlterConfigs,
@@ -52,6 +53,13 @@ pub(super) async fn apply_changes(
     validate_only: bool,
 ) -> Vec<Result<(), ApiError>> {
     for change in &mut changes {
+        if let Ok(Change::Stored(alteration)) = change {
+            for (name, op) in &mut alteration.ops {
+                if let AlterConfigOp::Set(Some(value)) = op {
+                    *value = stored_value(name, value);
+                }
+            }
+        }
         if let Ok(Change::Stored(alteration)) = change
             && let Err(error) = check_advertised(context, alteration).await
         {

@@ -6,6 +6,7 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_config::{Listing, stored_value};
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::table;
 use chronik_controller::{ApiError, CreatedTopic, ItemResult, schema_validation};
@@ -146,7 +147,10 @@ fn read(topic: &CreatableTopic) -> chronik_controller::CreatableTopic {
             .map(|config| {
                 (
                     config.name.to_string(),
-                    config.value.as_ref().map(ToString::to_string),
+                    config
+                        .value
+                        .as_ref()
+                        .map(|value| stored_value(&config.name, value)),
                 )
             })
             .collect(),
@@ -198,9 +202,9 @@ fn configs(context: &Context, name: &str, created: &CreatedTopic) -> Vec<Creatab
     let image = context.node.image();
     let in_force = context.node.in_force(&image);
     let replicas = usize::try_from(created.replication_factor).unwrap_or(1);
-    chronik_controller::topic_config::TOPIC_CONFIGS
+    chronik_config::TOPIC_CONFIGS
         .iter()
-        .filter(|row| row.applies_to_all_topics() || created.configs.contains_key(row.name))
+        .filter(|row| row.listing == Listing::Always || created.configs.contains_key(row.name))
         .filter_map(|row| {
             let own = created.configs.get(row.name);
             let found = in_force.topic_setting(&topic, replicas, row.name)?;

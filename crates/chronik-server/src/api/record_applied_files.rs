@@ -7,13 +7,13 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_config::name::APPLY;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::applied_files::{AppliedFiles, Author, Items, is_valid};
 use chronik_controller::{ApiError, IncrementalAlterConfigs};
 use chronik_protocol::generated::{
     RecordAppliedFilesRequest as Request, RecordAppliedFilesResponse as Response,
 };
-use chronik_settings::startup_topics::APPLY;
 use chronik_types::{CollectBTree, ErrorCode, NodeId};
 
 use super::config_resource::invalid;
@@ -45,7 +45,7 @@ async fn record(context: &Context, request: &Request) -> Result<String, ApiError
     let node = &context.node;
     let is_in_use = AppliedFiles(&node.image()).exist()
         || AppliedFiles(&node.image()).are_being_restored()
-        || !node.config.text(APPLY.name).is_empty();
+        || !node.config.text(APPLY).is_empty();
     if request.items.is_empty() && !(request.is_restore && is_in_use) {
         return Ok(if is_in_use {
             AppliedFiles(&node.image()).salt()

@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
+use chronik_config::name::SUPER_USERS;
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::{
     AclOperation, Action, PatternType, Permission, Resource, ResourceType, Ruling,
     allowing_wildcard, authorize, authorize_any_topic_write,
 };
 use chronik_security::audit::Caller;
-use chronik_settings::authorization::SUPER_USERS;
 use chronik_types::{ErrorCode, Principal};
 
 use super::Broker;
@@ -137,7 +137,7 @@ impl Broker {
     /// Warns if ACLs or super users exist but this node has no authorizer to apply them.
     pub(crate) fn warn_of_unenforced_acls(&self) {
         let acls = self.image().acls().len();
-        let has_super_users = !self.config.text(SUPER_USERS.name).is_empty();
+        let has_super_users = !self.config.text(SUPER_USERS).is_empty();
         if self.config.authorizer.is_none() && (acls > 0 || has_super_users) {
             tracing::warn!(
                 event = "acls_not_enforced",

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_io::{ProcessUsage, task};
 use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;
@@ -93,7 +94,7 @@ impl Broker {
         let slots = &self.budgets.connection_slots.regular;
         let pool = &self.budgets.connections;
         let shares = &self.budgets.share_sessions;
-        let max = self.in_force(&image).broker("max.connections");
+        let max = self.in_force(&image).broker(name::MAX_CONNECTIONS);
         let max = max.and_then(|max| max.text.trim().parse().ok());
         let open = self.security.quotas.connection_count();
         let sessions = self.fetch_sessions.count();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_controller::trash::{Entry, Item, KeptRecords, OffsetsChange, Scope};
 use chronik_controller::{MetadataImage, TopicImage};
 use chronik_settings::broker::BrokerSettings;
@@ -156,7 +157,7 @@ pub(crate) fn compaction_warning(image: &MetadataImage, entry: &Entry) -> Option
     let newer = image.topic(entry.topic()?.name.as_str())?;
     let deleted = image.topic_by_id(TopicId::new(entry.id))?;
     let is_compacted = |topic: &TopicImage| {
-        let policy = image.topic_config(&topic.name, "cleanup.policy");
+        let policy = image.topic_config(&topic.name, name::CLEANUP_POLICY);
         policy.is_some_and(|policy| policy.contains("compact"))
     };
     (is_compacted(deleted) && !is_compacted(newer)).then(|| {

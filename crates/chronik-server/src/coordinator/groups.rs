@@ -12,6 +12,7 @@ mod samples;
 
 use std::sync::Arc;
 
+use chronik_config::name;
 use chronik_controller::{MetadataDelta, MetadataImage};
 use chronik_coordinator::Notice;
 use chronik_coordinator::{
@@ -75,9 +76,9 @@ impl GroupCoordinator {
             session_timeout_max: groups.session_timeout_max,
             initial_rebalance_delay: groups.initial_rebalance_delay,
             group_size_max: groups.size_max,
-            consumer_group_size_max: consumer.count("group.consumer.max.size"),
-            share_group_size_max: consumer.count("group.share.max.size"),
-            streams_group_size_max: consumer.count("group.streams.max.size"),
+            consumer_group_size_max: consumer.count(name::GROUP_CONSUMER_MAX_SIZE),
+            share_group_size_max: consumer.count(name::GROUP_SHARE_MAX_SIZE),
+            streams_group_size_max: consumer.count(name::GROUP_STREAMS_MAX_SIZE),
             assignors: assignors.collect(),
             may_upgrade: consumer.may_upgrade,
             may_downgrade: consumer.may_downgrade,

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_findings::ledger::Rank;
 use chronik_findings::message::{Format, Message, Sender, text_bytes_max};
 use chronik_findings::report::Delivery;
@@ -11,7 +12,7 @@ use chronik_findings::{Finding, Now, Subject, code};
 use chronik_http::{Proxies, Url};
 use chronik_io::sync::Mutex;
 use chronik_security::sasl::download;
-use chronik_settings::{NodeConfig, alerts};
+use chronik_settings::NodeConfig;
 use chronik_tls::TlsSettings;
 use chronik_types::NodeId;
 use tokio::sync::Notify;
@@ -67,8 +68,12 @@ impl Receivers {
                     format!("{setting} must be a URL that begins with https:// or http://, without quotes or spaces")
                 })
             };
-            let format = if setting == alerts::URL {
-                Format::of(config.text(alerts::FORMAT), parse(text)?.0.host(), text)
+            let format = if setting == name::ALERTS_URL {
+                Format::of(
+                    config.text(name::ALERTS_FORMAT),
+                    parse(text)?.0.host(),
+                    text,
+                )
             } else {
                 Format::Json
             };
@@ -85,8 +90,8 @@ impl Receivers {
             }))
         };
         Ok(Self {
-            alerts: receiver(alerts::URL)?,
-            heartbeat: receiver(alerts::HEARTBEAT_URL)?,
+            alerts: receiver(name::ALERTS_URL)?,
+            heartbeat: receiver(name::ALERTS_HEARTBEAT_URL)?,
             ledger_updated: Notify::new(),
         })
     }
@@ -269,7 +274,7 @@ impl Diagnostics {
     }
 
     fn compose<T>(&self, receiver: &Receiver, write: impl FnOnce(&Sender<'_>) -> T) -> T {
-        let cluster = match self.node.config.text(alerts::CLUSTER_NAME) {
+        let cluster = match self.node.config.text(name::ALERTS_CLUSTER_NAME) {
             "" => self
                 .node
                 .cluster_id()

@@ -23,6 +23,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use axum::{Extension, Router, middleware};
+use chronik_config::name;
 use chronik_controller::acl::Resource;
 use chronik_http::guard::{Guard, Hosts};
 use chronik_io::task::{self, Owners};
@@ -265,7 +266,7 @@ pub(crate) async fn serve(
     let router = router.layer(check_address);
     // If the settings do not mention HTTPS, neither `chronik health` nor a container's probe can know of it.
     let (tls, router) = match tls {
-        Some(tls) if config.given("chronik.http.tls").is_none() => (
+        Some(tls) if config.given(name::HTTP_TLS).is_none() => (
             Tls::Optional(tls),
             router.layer(middleware::from_fn(require_tls)),
         ),

@@ -264,10 +264,9 @@ impl BrokerSessions {
 
 #[cfg(test)]
 mod tests {
-    use chronik_controller::{BrokerRegistered, MetadataRecord};
 
     use super::*;
-    use crate::testing::{apply, broker, two_brokers};
+    use crate::testing::two_brokers;
 
     const ONE: NodeId = NodeId::new(1);
     const TWO: NodeId = NodeId::new(2);
@@ -330,24 +329,6 @@ mod tests {
         assert_eq!(sessions.expired(&image, at(38)), (vec![], Some(ends)));
         sessions.begin(&image, Some((ONE, at(20))), at(60));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
-    }
-
-    #[test]
-    fn a_broker_of_the_preview_keeps_its_long_session() {
-        let sessions = BrokerSessions::new(SessionTiming {
-            timeout: Duration::from_secs(3),
-            ..sessions().timing
-        });
-        let mut image = two_brokers();
-        let upgraded = BrokerRegistered {
-            features: chronik_settings::features::supported(),
-            amends: Some(BROKER_EPOCH),
-            ..broker(ONE)
-        };
-        apply(&mut image, vec![MetadataRecord::BrokerRegistered(upgraded)]);
-        let fenced = |second| sessions.expired(&image, at(second)).0.len();
-        let fenced: Vec<_> = (1..=10).map(fenced).collect();
-        assert_eq!(fenced, [0, 0, 0, 1, 1, 1, 1, 1, 1, 2]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Collects the values that a starting node has derived or capped, for DescribeConfigs.
 
+use chronik_config::name;
 use chronik_io::fs::Space;
 use chronik_log::LogManagerOptions;
 use chronik_settings::in_force::Adjustments;
@@ -31,44 +32,47 @@ impl Derived<'_> {
         let cold_rate = self.cold_reads.rate().unwrap_or(0);
         let mut values = vec![
             (
-                "broker.heartbeat.interval.ms",
+                name::BROKER_HEARTBEAT_INTERVAL_MS,
                 interval.as_millis().to_string(),
             ),
             ("broker.id", config.node_id.to_string()),
-            ("broker.session.timeout.ms", timeout.as_millis().to_string()),
+            (
+                name::BROKER_SESSION_TIMEOUT_MS,
+                timeout.as_millis().to_string(),
+            ),
             // The setting is twice `checkpoint_bytes`, because a checkpoint starts when half of the configured maximum
             // is reached.
             (
-                "chronik.checkpoint.max.bytes",
+                name::CHECKPOINT_MAX_BYTES,
                 (logs.checkpoint_bytes * 2).to_string(),
             ),
             (
-                "chronik.journal.burst.bytes",
+                name::JOURNAL_BURST_BYTES,
                 logs.burst_bytes.unwrap_or(0).to_string(),
             ),
             (
-                "chronik.journal.file.bytes",
+                name::JOURNAL_FILE_BYTES,
                 logs.journal_file_bytes.to_string(),
             ),
             (
-                "chronik.memory.budget.bytes",
+                name::MEMORY_BUDGET_BYTES,
                 config.memory_budget().to_string(),
             ),
-            ("chronik.old.reads.bytes.per.second", cold_rate.to_string()),
-            ("fetch.max.bytes", fetch_bytes.to_string()),
-            ("socket.request.max.bytes", request_bytes.to_string()),
+            (name::OLD_READS_BYTES_PER_SECOND, cold_rate.to_string()),
+            (name::FETCH_MAX_BYTES, fetch_bytes.to_string()),
+            (name::SOCKET_REQUEST_MAX_BYTES, request_bytes.to_string()),
         ];
         let reserve = self
             .space
             .map(|space| reserve_of(config.disk_reserve_bytes, space));
-        values.extend(reserve.map(|bytes| ("chronik.disk.reserve.bytes", bytes.to_string())));
+        values.extend(reserve.map(|bytes| (name::DISK_RESERVE_BYTES, bytes.to_string())));
         let advertised = self.internal.map(Endpoint::address);
-        values.extend(advertised.map(|address| ("chronik.internal.advertised.listener", address)));
+        values.extend(advertised.map(|address| (name::INTERNAL_ADVERTISED_LISTENER, address)));
         let bound = self
             .internal
             .and(config.internal.as_ref())
             .map(Endpoint::address);
-        values.extend(bound.map(|address| ("chronik.internal.listener", address)));
+        values.extend(bound.map(|address| (name::INTERNAL_LISTENER, address)));
         Adjustments {
             values: values.into_iter().collect(),
             segment_bytes_max: Some(logs.segment_bytes_max),

@@ -1,5 +1,6 @@
 //! Divides a node's memory budget for clients into pools.
 
+use chronik_config::name;
 use chronik_io::Env;
 use chronik_io::task::TimeShare;
 use chronik_settings::NodeConfig;
@@ -44,7 +45,7 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
             share_sessions: Budget::new(
                 config
                     .group_protocols
-                    .count("group.share.max.share.sessions"),
+                    .count(name::GROUP_SHARE_MAX_SHARE_SESSIONS),
             ),
         },
         groups: total,

@@ -7,6 +7,7 @@ use crate::diagnostics::{Diagnostics, EventLog, Receivers};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use chronik_config::name;
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
 use chronik_http::Proxies;
 use chronik_http::guard::Guard;
@@ -197,10 +198,7 @@ impl Setup {
             .map_err(StartError::Sasl)?;
         let tls = NodeTls::load(&config).map_err(StartError::Tls)?;
         let health = Health::new();
-        if !config
-            .text(chronik_settings::startup_topics::APPLY.name)
-            .is_empty()
-        {
+        if !config.text(name::APPLY).is_empty() {
             health.set_files_status(FilesStatus::Pending);
         }
         let oidc = config.oidc();
@@ -510,7 +508,7 @@ fn broker(
         clients: Clients::new(
             env.clock.clone(),
             config
-                .text(chronik_settings::alerts::INTERVAL)
+                .text(name::FINDINGS_INTERVAL_MS)
                 .parse()
                 .expect("the setting was checked"),
         ),

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use chronik_config::name;
 use chronik_controller::protections::Protection;
 use chronik_io::net::TcpListener;
 use chronik_settings::{Endpoint, InternalTls, NodeConfig};
@@ -34,7 +35,7 @@ pub(super) async fn bind_internal(
     config: &NodeConfig,
     has_others: bool,
 ) -> Result<Option<(TcpListener, Endpoint)>, StartError> {
-    let is_wanted = has_others || config.given("chronik.internal.listener").is_some();
+    let is_wanted = has_others || config.given(name::INTERNAL_LISTENER).is_some();
     let Some(endpoint) = config.internal.as_ref().filter(|_| is_wanted) else {
         return Ok(None);
     };
@@ -144,7 +145,7 @@ pub(super) fn log_addresses(
 /// The configured address at which other nodes reach this one: the advertised address, or else its entry in the list of
 /// voters, or else the address that the settings imply for a wildcard listener, or else the listener's own address.
 pub(super) fn advertised_internal(config: &NodeConfig, listener: &Endpoint) -> Endpoint {
-    let advertised = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
+    let advertised = Endpoint::parse(config.text(name::INTERNAL_ADVERTISED_LISTENER)).ok();
     let listed = config.voters.iter().find(|v| v.node_id == config.node_id);
     let listed = listed.and_then(|voter| Endpoint::parse(&voter.address).ok());
     let derived = || {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use chronik_config::name;
 use chronik_controller::MetadataImage;
 use chronik_io::Env;
 use chronik_log::{LogManager, LogManagerOptions, Progress, RecoveryReport};
@@ -50,7 +51,7 @@ async fn place_journal(
     config: &NodeConfig,
     data_dir: &DataDir,
 ) -> Result<(), StartError> {
-    let parent = Some(config.text("chronik.journal.dir")).filter(|text| !text.is_empty());
+    let parent = Some(config.text(name::JOURNAL_DIR)).filter(|text| !text.is_empty());
     let parent = parent.map(PathBuf::from);
     let name = format!("journal-{}", data_dir.directory_id);
     let journal = data_dir.path.join("journal");
@@ -83,7 +84,7 @@ pub(super) fn sized_options(
         cleaner_free_bytes_min: ReserveUse::Compaction.floor(reserve),
         // The journal stops adding files when free space falls to this level. The journal can work with fewer files, so
         // the disk reserve is left for writes that cannot do without it.
-        journal_free_bytes_min: if config.text("chronik.journal.dir").is_empty() {
+        journal_free_bytes_min: if config.text(name::JOURNAL_DIR).is_empty() {
             reserve
         } else {
             reserve / 2

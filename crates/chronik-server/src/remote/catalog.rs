@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_controller::topic_config::TOPIC_CONFIGS;
+use chronik_config::{Listing, TOPIC_CONFIGS};
 use chronik_controller::{MetadataImage, TopicImage, tiering, topic_import};
 use chronik_io::store::Store;
 use chronik_io::task;
@@ -280,7 +280,7 @@ fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> C
         let is_own = found.origin == Origin::Topic;
         let is_state = topic_import::NAMES.contains(&row.name)
             || [tiering::STORE, chronik_controller::table::RESUME].contains(&row.name);
-        (row.applies_to_all_topics() || (is_own && !is_state)).then(|| Setting {
+        (row.listing == Listing::Always || (is_own && !is_state)).then(|| Setting {
             name: row.name.to_owned(),
             value: found.value.to_owned(),
             is_own,

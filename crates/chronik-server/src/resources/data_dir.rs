@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use chronik_config::name;
 use chronik_controller::protections::Protections;
 use chronik_io::fs::{DirLock, OpenMode, read_up_to};
 use chronik_io::sync::Mutex;
@@ -401,7 +402,7 @@ fn read_identity(
         let number = value(name)?.parse().map(NodeId::new);
         number.map_err(|_| damaged(format!("{name} is not a number")))
     };
-    let theirs = node_of("node.id")?;
+    let theirs = node_of(name::NODE_ID)?;
     if theirs != node {
         return Err(DataDirError::OtherNode(path.to_owned(), theirs, node));
     }

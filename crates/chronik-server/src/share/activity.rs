@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_controller::group_config::DEAD_LETTER_TOPIC;
+use chronik_config::name::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
 use chronik_controller::registry_topic::is_true;
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_protocol::generated::describe_share_delivery_response::DescribedDelivery;
@@ -87,7 +87,7 @@ pub(crate) fn describe_delivery(
         is_dropping: false,
     };
     let group = ConfigResource::Group(group.to_owned());
-    let name = image.config(&group, DEAD_LETTER_TOPIC);
+    let name = image.config(&group, ERRORS_DEADLETTERQUEUE_TOPIC_NAME);
     let Some(name) = name.map(str::trim).filter(|name| !name.is_empty()) else {
         return described;
     };

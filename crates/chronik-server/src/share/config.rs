@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use chronik_config::key;
+use chronik_config::name::GROUP_SHARE_MAX_RELEASE_BACKOFF_MS;
 use chronik_controller::MetadataImage;
-use chronik_controller::group_config::{
-    BACKOFF, BACKOFF_LIMIT, BACKOFF_MAX, BACKOFF_MODE, DEAD_LETTER_TOPIC, SHARE_ORDER,
-    parse_duration,
-};
+use chronik_controller::group_config::parse_duration;
 use chronik_coordinator::{DeliverySettings, ReleaseBackoff};
 use chronik_settings::{GroupSettingsLookup, NodeConfig};
 use chronik_types::{ChronikVersion, GroupProtocol, IsolationLevel};
@@ -40,30 +39,34 @@ impl ShareConfig {
     pub(super) fn of(image: &MetadataImage, config: &NodeConfig, group: &str) -> Self {
         let group = GroupSettingsLookup::new(image, config, group);
         let has_level = Self::allows_dead_letters(image);
-        let topic =
-            Some(group.text(DEAD_LETTER_TOPIC)).filter(|name| has_level && !name.is_empty());
-        let reset = group.text("share.auto.offset.reset");
-        let count_limit = group.number("share.delivery.count.limit");
-        let locks_max = group.number("share.partition.max.record.locks");
+        let topic = Some(group.get(&key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME))
+            .filter(|name| has_level && !name.is_empty());
+        let reset = group.get(&key::SHARE_AUTO_OFFSET_RESET);
+        let count_limit = group.get(&key::SHARE_DELIVERY_COUNT_LIMIT);
         Self {
             delivery: DeliverySettings {
-                lock_duration: group.millis("share.record.lock.duration.ms"),
+                lock_duration: group.get(&key::SHARE_RECORD_LOCK_DURATION_MS),
                 count_limit: i16::try_from(count_limit).expect("the node's settings limit it"),
-                locks_max: i64::try_from(locks_max).expect("the node's settings limit it"),
-                may_renew: group.is_true("share.renew.acknowledge.enable"),
+                locks_max: group.get(&key::SHARE_PARTITION_MAX_RECORD_LOCKS),
+                may_renew: group.get(&key::SHARE_RENEW_ACKNOWLEDGE_ENABLE),
                 has_dead_letters: topic.is_some(),
                 keeps_failed_jobs: image.has_level(ChronikVersion::SafeDefaults),
-                has_key_order: group.text(SHARE_ORDER) == "key",
-                backoff: (group.text(BACKOFF_MODE) != "off").then(|| ReleaseBackoff {
-                    initial: group.millis(BACKOFF),
-                    max: group.millis(BACKOFF_MAX).min(Duration::from_millis(
-                        config.group_protocols.numbers[BACKOFF_LIMIT],
-                    )),
-                    is_exponential: group.text(BACKOFF_MODE) != "fixed",
-                    skips_first: group.text(BACKOFF_MODE) == "exponential_after_first",
+                has_key_order: group.get(&key::SHARE_ORDER) == "key",
+                backoff: (group.get(&key::SHARE_RELEASE_BACKOFF_MODE) != "off").then(|| {
+                    ReleaseBackoff {
+                        initial: group.get(&key::SHARE_RELEASE_BACKOFF_MS),
+                        max: group.get(&key::SHARE_RELEASE_BACKOFF_MAX_MS).min(
+                            Duration::from_millis(
+                                config.group_protocols.numbers[GROUP_SHARE_MAX_RELEASE_BACKOFF_MS],
+                            ),
+                        ),
+                        is_exponential: group.get(&key::SHARE_RELEASE_BACKOFF_MODE) != "fixed",
+                        skips_first: group.get(&key::SHARE_RELEASE_BACKOFF_MODE)
+                            == "exponential_after_first",
+                    }
                 }),
             },
-            isolation: match group.text("share.isolation.level") {
+            isolation: match group.get(&key::SHARE_ISOLATION_LEVEL).as_str() {
                 "read_committed" => IsolationLevel::ReadCommitted,
                 _ => IsolationLevel::ReadUncommitted,
             },
@@ -72,8 +75,8 @@ impl ShareConfig {
                 None if reset == "earliest" => OffsetReset::Earliest,
                 None => OffsetReset::Latest,
             },
-            dead_letter_topic: topic.map(str::to_owned),
-            copies_records: group.is_true(super::dead_letter_topic::COPY),
+            dead_letter_topic: topic,
+            copies_records: group.get(&key::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Checks whether the metadata allows a topic to receive dead letters. Every node comes to the same result.
 
+use chronik_config::{key, name};
 use chronik_controller::MetadataImage;
 use chronik_controller::registry_topic::is_true;
 use chronik_settings::topic::{effective, log_config};
@@ -7,11 +8,9 @@ use chronik_types::TopicName;
 
 use crate::broker::Broker;
 
-pub(super) const ENABLE: &str = "errors.deadletterqueue.group.enable";
-pub(super) const COPY: &str = "errors.deadletterqueue.copy.record.enable";
-const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
-const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
-
+pub(super) const ENABLE: &str = name::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE;
+pub(super) const COPY: &str = name::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE;
+const PREFIX: &str = name::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX;
 /// Checks that a topic may receive dead letters. A missing topic passes if it may be created. The error is a phrase to
 /// put after the topic's name, such as "does not exist".
 pub(super) fn check(
@@ -21,18 +20,13 @@ pub(super) fn check(
     copies_records: bool,
 ) -> Result<(), String> {
     let settings = node.in_force(image).settings;
-    let setting = |name| {
-        settings
-            .value(name)
-            .map_or("", |setting| setting.value.trim())
-    };
-    if !name.starts_with(setting(PREFIX)) {
-        let prefix = setting(PREFIX);
+    let prefix = settings.get(&key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
+    if !name.starts_with(&prefix) {
         return Err(format!("does not begin with {prefix} ({PREFIX})"));
     }
     let Some(topic) = image.topic(name) else {
         TopicName::new(name).map_err(|_| "has a name that is not valid".to_owned())?;
-        let may_create = is_true(setting(AUTO_CREATE));
+        let may_create = settings.get(&key::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE);
         return may_create
             .then_some(())
             .ok_or_else(|| "does not exist".to_owned());

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_config::name;
 use chronik_controller::{CreatableTopic, CreateTopics};
 use chronik_coordinator::DeadLetter;
 use chronik_io::task;
@@ -214,9 +215,12 @@ impl Shares {
             name: name.to_owned(),
             partitions: -1,
             replication_factor: -1,
-            configs: [(ENABLE, "true"), ("message.timestamp.type", "CreateTime")]
-                .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
-                .into(),
+            configs: [
+                (ENABLE, "true"),
+                (name::MESSAGE_TIMESTAMP_TYPE, "CreateTime"),
+            ]
+            .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
+            .into(),
             ..CreatableTopic::default()
         };
         let request = CreateTopics {

@@ -20,6 +20,7 @@ mod startup_topics;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_controller::{
     AlterConfigOp, ApiError, BrokerRegistration, ConfigAlteration, ConfigResource, CreatableTopic,
     CreateCluster, DirectoryState, IncrementalAlterConfigs, Listener, MetadataImage,
@@ -396,7 +397,7 @@ async fn report_first_protections(node: &Broker) -> Result<(), Failed> {
 /// the value, the node serves anyway and does not retry. If the cluster already has a different default, the node logs
 /// a warning and keeps that default.
 async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
-    const NAME: &str = "min.insync.replicas";
+    const NAME: &str = name::MIN_INSYNC_REPLICAS;
     let own = node.config.given(NAME).filter(|text| !text.is_empty());
     let Some(own) = own else {
         return Ok(());

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_io::task;
 use chronik_log::{PartitionLog, ReadError};
 use chronik_types::Offset;
@@ -35,7 +36,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
             biased;
             () = node.replicas.logs().scrub_requested() => scrub_suspected(&node).await,
             () = &mut pause, if rate > 0 => {
-                let is_set = node.config.given("chronik.scrub.bytes.per.second").is_some();
+                let is_set = node.config.given(name::SCRUB_BYTES_PER_SECOND).is_some();
                 let needed = if is_set { 0 } else { node.disk_space.log_bytes().await / PASS_MAX.as_secs() };
                 scrub_all(&node, rate.max(needed)).await;
                 node.replicas.logs().note_scrub_pass();

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_total_is_a_counter_and_keeps_its_former_name() {
+    fn a_running_total_is_a_counter() {
         let text = page(&LogStats {
             journal_commits: 6,
             ..LogStats::default()
@@ -192,7 +192,6 @@ mod tests {
         for line in [
             "# TYPE chronik_journal_commits counter",
             "chronik_journal_commits_total 6",
-            "chronik_journal_windows 6",
         ] {
             assert!(text.lines().any(|found| found == line), "{line}\n{text}");
         }

@@ -9,20 +9,18 @@
 
 use std::path::{Path, PathBuf};
 
+use chronik_config::name::{
+    CLUSTER_PREVIOUS_SECRET, CLUSTER_PREVIOUS_SECRET_FILE, INTERNAL_LISTENER, JOIN, VOTERS,
+};
+use chronik_config::{Endpoint, Listed, Voter, check_secret, name, parse_voters};
 use chronik_types::NodeId;
 use chronik_types::words::shell_word;
 
-use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
 use crate::reader::Reader;
-use crate::setting::{InvalidSetting, check_secret};
-use crate::table::general::{PREVIOUS_SECRET, PREVIOUS_SECRET_FILE};
-use crate::voters::{Listed, Voter, parse_voters};
+use crate::setting::InvalidSetting;
 
-const VOTERS: &str = "chronik.voters";
-const JOIN: &str = "chronik.join";
-const LISTENER: &str = "chronik.internal.listener";
-const ADVERTISED: &str = "chronik.internal.advertised.listener";
+const ADVERTISED: &str = name::INTERNAL_ADVERTISED_LISTENER;
 /// The value of the previous secret for a cluster that had no secret. It is too short to be mistaken for a real secret.
 const NO_SECRET: &[u8] = b"none";
 /// The default internal address of a node that is not in the voter list.
@@ -75,7 +73,7 @@ impl NodeConfig {
 
     /// Returns the path in `chronik.cluster.previous.secret.file`. The caller reads the file.
     pub fn previous_secret_file(&self) -> Option<&Path> {
-        let path = self.text(PREVIOUS_SECRET_FILE);
+        let path = self.text(CLUSTER_PREVIOUS_SECRET_FILE);
         (!path.is_empty()).then(|| Path::new(path))
     }
 
@@ -86,7 +84,7 @@ impl NodeConfig {
             .iter()
             .any(|voter| voter.node_id != self.node_id)
             || !self.join.is_empty()
-            || self.given("chronik.internal.listener").is_some()
+            || self.given(name::INTERNAL_LISTENER).is_some()
     }
 
     /// Whether a cluster secret is set, even if its file has not been read yet.
@@ -96,23 +94,24 @@ impl NodeConfig {
 
     pub(crate) fn with_previous_secret(mut self) -> Result<Self, InvalidSetting> {
         let value = self
-            .unmasked(PREVIOUS_SECRET)
+            .unmasked(CLUSTER_PREVIOUS_SECRET)
             .unwrap_or_default()
             .to_owned();
         let name = match (value.is_empty(), self.previous_secret_file()) {
             (true, None) => return Ok(self),
-            (true, Some(_)) => PREVIOUS_SECRET_FILE,
-            (false, None) => PREVIOUS_SECRET,
+            (true, Some(_)) => CLUSTER_PREVIOUS_SECRET_FILE,
+            (false, None) => CLUSTER_PREVIOUS_SECRET,
             (false, Some(_)) => {
-                let problem = format!("{PREVIOUS_SECRET_FILE} is also set; set only one of them");
-                return Err(self.invalid(PREVIOUS_SECRET, problem));
+                let problem =
+                    format!("{CLUSTER_PREVIOUS_SECRET_FILE} is also set; set only one of them");
+                return Err(self.invalid(CLUSTER_PREVIOUS_SECRET, problem));
             }
         };
         if !self.has_cluster_secret() {
             let problem = "needs the new secret too; set chronik.cluster.secret.file";
             return Err(self.invalid(name, problem));
         }
-        if name == PREVIOUS_SECRET {
+        if name == CLUSTER_PREVIOUS_SECRET {
             let taken = self.take_previous_secret(value.as_bytes());
             taken.map_err(|problem| self.invalid(name, problem))?;
         }
@@ -132,7 +131,7 @@ impl Reader<'_> {
     ) -> Result<ClusterSettings, InvalidSetting> {
         let listed = parse_voters(self.text(VOTERS)).map_err(|why| self.invalid(VOTERS, &why))?;
         let join = self.endpoints(JOIN)?;
-        let has_listener = !self.text(LISTENER).is_empty();
+        let has_listener = !self.text(INTERNAL_LISTENER).is_empty();
         let addresses = match listed.iter().find(|voter| voter.node_id == node_id) {
             Some(own) => self.listed_addresses(&own.endpoint)?,
             None if listed.is_empty() || has_listener || !join.is_empty() => {
@@ -143,7 +142,7 @@ impl Reader<'_> {
         let opened_for = match (listed.len(), join.is_empty()) {
             (2.., _) => Some(VOTERS),
             (_, false) => Some(JOIN),
-            _ => Some(LISTENER).filter(|_| has_listener),
+            _ => Some(INTERNAL_LISTENER).filter(|_| has_listener),
         };
         let secret_file = self.secret_file(has_secret, opened_for, &addresses.internal)?;
         let others = listed.iter().map(|voter| &voter.endpoint).chain(&join);
@@ -159,7 +158,7 @@ impl Reader<'_> {
                     "{other} cannot reach the loopback address {own}; pass --internal-listen with a routable address \
                      of this machine"
                 );
-                return Err(self.invalid(LISTENER, &text));
+                return Err(self.invalid(INTERNAL_LISTENER, &text));
             }
             self.derive_advertised(addresses.reached_at.as_ref(), listeners, advertised)?;
         }
@@ -186,12 +185,12 @@ impl Reader<'_> {
         opened_for: Option<&str>,
         internal: &Endpoint,
     ) -> Result<Option<PathBuf>, InvalidSetting> {
-        let file = self.text("chronik.cluster.secret.file");
+        let file = self.text(name::CLUSTER_SECRET_FILE);
         match (has_secret, file, opened_for) {
             (true, "", _) => Ok(None),
             (true, ..) => {
                 let text = "chronik.cluster.secret.file is also set; set only one of them";
-                Err(self.invalid("chronik.cluster.secret", text))
+                Err(self.invalid(name::CLUSTER_SECRET, text))
             }
             (false, "", Some(setting)) if !internal.is_loopback() => {
                 let text = format!(
@@ -217,7 +216,7 @@ impl Reader<'_> {
 
     /// Returns the addresses of a node that is not in the voter list. `join` has the addresses of `chronik.join`.
     fn own_addresses(&self, join: &[Endpoint]) -> Result<InternalAddresses, InvalidSetting> {
-        let given = self.endpoints(LISTENER)?.pop();
+        let given = self.endpoints(INTERNAL_LISTENER)?.pop();
         let mut advertised = self.endpoints(ADVERTISED)?.pop();
         let joins_other_machines = join.iter().any(|address| !address.is_loopback());
         let default = if joins_other_machines {
@@ -226,10 +225,11 @@ impl Reader<'_> {
             INTERNAL_DEFAULT
         };
         let internal = given.map_or_else(|| Endpoint::parse(default), Ok);
-        let internal = internal.map_err(|error| self.invalid(LISTENER, &error.to_string()))?;
+        let internal =
+            internal.map_err(|error| self.invalid(INTERNAL_LISTENER, &error.to_string()))?;
         if joins_other_machines && internal.is_wildcard() && advertised.is_none() {
             // The machine's own name may be missing from DNS, so the host that clients use is the better guess.
-            let for_clients = self.endpoints("advertised.listeners")?;
+            let for_clients = self.endpoints(name::ADVERTISED_LISTENERS)?;
             let host = for_clients
                 .into_iter()
                 .find(|endpoint| !endpoint.is_loopback());
@@ -248,7 +248,7 @@ impl Reader<'_> {
 
     /// Returns the addresses of a node whose entry in the voter list is `own`.
     fn listed_addresses(&self, own: &Endpoint) -> Result<InternalAddresses, InvalidSetting> {
-        let given = self.endpoints(LISTENER)?.pop();
+        let given = self.endpoints(INTERNAL_LISTENER)?.pop();
         let advertised = self.endpoints(ADVERTISED)?.pop();
         if let Some(advertised) = advertised
             .as_ref()
@@ -267,7 +267,7 @@ impl Reader<'_> {
                  forwarding, pass --internal-advertise {}",
                 shell_word(own)
             );
-            return Err(self.invalid(LISTENER, &text));
+            return Err(self.invalid(INTERNAL_LISTENER, &text));
         }
         Ok(InternalAddresses {
             internal,
@@ -307,7 +307,7 @@ impl Reader<'_> {
                  every broker; pass --listen 0.0.0.0:{}",
                 listener.port
             );
-            return Err(self.invalid("listeners", &text));
+            return Err(self.invalid(name::LISTENERS, &text));
         }
         Ok(())
     }
@@ -449,7 +449,7 @@ mod tests {
         let local = ("chronik.voters", LOCAL);
         let new = ("chronik.cluster.secret", "nobody else knows it");
         let previous = |value| {
-            let config = resolve(&[local, new, (PREVIOUS_SECRET, value)]);
+            let config = resolve(&[local, new, (CLUSTER_PREVIOUS_SECRET, value)]);
             config.map(|config| config.previous_cluster_secret)
         };
         assert_eq!(previous(""), Ok(None));
@@ -458,8 +458,8 @@ mod tests {
             previous("nobody else knew it\n"),
             Ok(Some(b"nobody else knew it".to_vec()))
         );
-        let none = (PREVIOUS_SECRET, "none");
-        let file = (PREVIOUS_SECRET_FILE, "f");
+        let none = (CLUSTER_PREVIOUS_SECRET, "none");
+        let file = (CLUSTER_PREVIOUS_SECRET_FILE, "f");
         let remote = [
             ("chronik.voters", REMOTE),
             ("listeners", ":9092"),
@@ -471,10 +471,13 @@ mod tests {
             (&[local, file], "needs the new secret"),
             (&[local, new, none, file], "only one"),
             (
-                &[local, new, (PREVIOUS_SECRET, new.1)],
+                &[local, new, (CLUSTER_PREVIOUS_SECRET, new.1)],
                 "equals the current",
             ),
-            (&[local, new, (PREVIOUS_SECRET, "nobody")], "too short"),
+            (
+                &[local, new, (CLUSTER_PREVIOUS_SECRET, "nobody")],
+                "too short",
+            ),
             (&remote, "other machines"),
         ] {
             let error = resolve(given).unwrap_err();
@@ -590,7 +593,7 @@ mod tests {
                 ("advertised.listeners", "kafka-4:9092"),
                 (VOTERS, "1@kafka-1:9192"),
                 (JOIN, "kafka-1:9192"),
-                (LISTENER, listener),
+                (INTERNAL_LISTENER, listener),
                 ("chronik.cluster.secret", "0123456789abcdef"),
             ];
             let given =

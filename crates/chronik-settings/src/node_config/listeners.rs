@@ -1,70 +1,16 @@
-//! Per-listener settings: the security protocol, and settings with Kafka's listener prefixes.
-//!
-//! ```text
-//! listener.name.LISTENER.NAME              overrides NAME for one listener
-//! listener.name.LISTENER.MECHANISM.NAME    overrides NAME for one SASL mechanism of a listener
-//! ```
-//! In a prefix, case does not matter, and `.`, `_` and `-` are equivalent, because the name of an
-//! environment variable cannot distinguish them.
+//! Per-listener settings: the security protocol, and the values that have a listener's prefix.
 
 use std::collections::BTreeMap;
 
+use chronik_config::{Endpoint, name, prefixed};
 use chronik_types::SecurityProtocol;
 
-use crate::endpoint::Endpoint;
 use crate::node_config::NodeConfig;
 use crate::reader::Reader;
-use crate::setting::{InvalidSetting, Setting};
-use crate::table::SETTINGS;
+use crate::setting::InvalidSetting;
 
 const PREFIX: &str = "listener.name.";
-pub(crate) const PROTOCOLS: &str = "listener.security.protocol.map";
-/// A setting may have a listener's prefix only if its name starts with one of these strings.
-const PER_LISTENER: [&str; 7] = [
-    "ssl.",
-    "chronik.ssl.",
-    "sasl.",
-    "principal.builder.class",
-    "connections.max.reauth.ms",
-    "connection.failed.authentication.delay.ms",
-    "max.connection",
-];
-
-impl Setting {
-    /// Whether the setting may have the prefix `listener.name.LISTENER.`.
-    pub fn is_per_listener(&self) -> bool {
-        PER_LISTENER
-            .iter()
-            .any(|start| self.name.starts_with(start))
-            && !self.name.contains(".per.ip")
-    }
-
-    /// Finds a setting in the table by its name, which may have a listener's prefix.
-    pub fn find(name: &str) -> Option<&'static Self> {
-        Self::by_name(name).or_else(|| Some(Self::split_prefixed(name)?.1))
-    }
-
-    /// Splits a prefixed name into the listener, with its mechanism if any, and the setting.
-    pub fn split_prefixed(name: &str) -> Option<(&str, &'static Self)> {
-        let rest = name.strip_prefix(PREFIX)?;
-        let rows = SETTINGS.iter().filter(|row| row.is_per_listener());
-        let splits = rows.filter_map(|row| {
-            let scope = rest.strip_suffix(row.name)?.strip_suffix('.')?;
-            Some((scope, row)).filter(|_| !scope.is_empty())
-        });
-        splits.max_by_key(|(_, row)| row.name.len())
-    }
-
-    /// Returns the canonical spelling of a listener's name in a prefix.
-    pub fn scope(listener: &str) -> String {
-        listener.to_ascii_lowercase().replace(['_', '-'], ".")
-    }
-}
-
-/// Returns the canonical spelling of a prefixed name.
-pub(crate) fn prefixed(scope: &str, name: &str) -> String {
-    format!("{PREFIX}{}.{name}", Setting::scope(scope))
-}
+pub(crate) const PROTOCOLS: &str = name::LISTENER_SECURITY_PROTOCOL_MAP;
 
 impl NodeConfig {
     /// The security protocol of a client listener.
@@ -131,12 +77,12 @@ impl Reader<'_> {
     /// only a client listener, and would have no effect there.
     fn check_no_protocol_in_other_addresses(&self) -> Result<(), InvalidSetting> {
         for setting in [
-            "chronik.http.listener",
-            "chronik.registry.listener",
-            "chronik.internal.listener",
-            "chronik.internal.advertised.listener",
-            "chronik.join",
-            "chronik.voters",
+            name::HTTP_LISTENER,
+            name::REGISTRY_LISTENER,
+            name::INTERNAL_LISTENER,
+            name::INTERNAL_ADVERTISED_LISTENER,
+            name::JOIN,
+            name::VOTERS,
         ] {
             let text = self.text(setting).to_ascii_uppercase();
             let mut names = text

@@ -10,22 +10,22 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chronik_config::{name, prefixed};
 use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
 use chronik_tls::{ClientAuth, TlsSettings};
 use chronik_types::{CollectBTree, Principal};
 
 use crate::node_config::NodeConfig;
-use crate::node_config::listeners::prefixed;
 use crate::setting::{InvalidSetting, Source};
 
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const MECHANISMS: &str = name::SASL_ENABLED_MECHANISMS;
 /// The setting that enables ACLs for groups of users. It cannot be set per listener, because a user could then bypass
 /// the DENY ACLs of their groups by connecting to a listener that lacks the setting.
-pub const GROUPS_CLAIM: &str = "chronik.sasl.oauthbearer.groups.claim";
-const JAAS: &str = "sasl.jaas.config";
-pub(crate) const ADMIN_USER: &str = "chronik.admin.user";
-pub const ADMIN_CREDENTIALS_FILE: &str = "chronik.admin.credentials.file";
-pub(crate) const PLAINTEXT_LOGINS: &str = "chronik.http.allow.plaintext.logins";
+pub const GROUPS_CLAIM: &str = name::SASL_OAUTHBEARER_GROUPS_CLAIM;
+const JAAS: &str = name::SASL_JAAS_CONFIG;
+pub(crate) const ADMIN_USER: &str = name::ADMIN_USER;
+pub const ADMIN_CREDENTIALS_FILE: &str = name::ADMIN_CREDENTIALS_FILE;
+pub(crate) const PLAINTEXT_LOGINS: &str = name::HTTP_ALLOW_PLAINTEXT_LOGINS;
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
 /// The server callback handlers whose behaviour is built in, relative to the package [`KAFKA_SECURITY`].
 const HANDLERS: [&str; 4] = [
@@ -231,11 +231,11 @@ impl SaslConfig {
                 listeners.insert(name.clone(), lookup.listener()?);
             }
         }
-        let admin_password = node.secret("chronik.admin.password");
-        let file = node.optional("chronik.admin.password.file");
+        let admin_password = node.secret(name::ADMIN_PASSWORD);
+        let file = node.optional(name::ADMIN_PASSWORD_FILE);
         if admin_password.is_some() && file.is_some() {
             let problem = "chronik.admin.password is set too; set only one of them";
-            return Err(node.invalid("chronik.admin.password.file", problem));
+            return Err(node.invalid(name::ADMIN_PASSWORD_FILE, problem));
         }
         let has_password = admin_password.is_some() || file.is_some();
         let credentials_file = node.optional(ADMIN_CREDENTIALS_FILE);
@@ -249,26 +249,26 @@ impl SaslConfig {
             let problem = "would make every unauthenticated client a super user";
             return Err(node.invalid(ADMIN_USER, problem));
         }
-        let secret = node.secret("delegation.token.secret.key");
+        let secret = node.secret(name::DELEGATION_TOKEN_SECRET_KEY);
         let is_configured = config.given(MECHANISMS).is_some() || config.given(JAAS).is_some();
         Ok(Self {
             is_unused: is_configured && listeners.is_empty(),
             has_groups: node.groups_claim().is_some(),
-            login_timeout: node.millis("chronik.sasl.login.timeout.ms"),
+            login_timeout: node.millis(name::SASL_LOGIN_TIMEOUT_MS),
             admin_user: admin_user.map(str::to_owned),
             admin_password,
             admin_password_file: file.map(PathBuf::from),
             admin_credentials_file: credentials_file.map(PathBuf::from),
             tokens: secret.map(|secret| TokenConfig {
                 secret,
-                lifetime_ms_max: node.number("delegation.token.max.lifetime.ms"),
-                renewal_ms_max: node.number("delegation.token.expiry.time.ms"),
-                expiry_check: node.millis("delegation.token.expiry.check.interval.ms"),
+                lifetime_ms_max: node.number(name::DELEGATION_TOKEN_MAX_LIFETIME_MS),
+                renewal_ms_max: node.number(name::DELEGATION_TOKEN_EXPIRY_TIME_MS),
+                expiry_check: node.millis(name::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS),
             }),
             is_http_login_required: has_client_auth || !listeners.is_empty(),
-            http_failure_delay: node.millis("connection.failed.authentication.delay.ms"),
-            is_registry_anonymous: node.text("chronik.registry.allow.anonymous") == "true",
-            is_metrics_open: node.text("chronik.http.metrics.open") == "true",
+            http_failure_delay: node.millis(name::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS),
+            is_registry_anonymous: node.text(name::REGISTRY_ALLOW_ANONYMOUS) == "true",
+            is_metrics_open: node.text(name::HTTP_METRICS_OPEN) == "true",
             allows_plaintext_logins: node.text(PLAINTEXT_LOGINS) == "true",
             listeners,
         })
@@ -298,22 +298,22 @@ impl<'a> Lookup<'a> {
             mechanisms: Vec::new(),
             plain_users: BTreeMap::new(),
             oauth: None,
-            frame_bytes_max: self.number("sasl.server.max.receive.size"),
-            failure_delay: self.millis("connection.failed.authentication.delay.ms"),
+            frame_bytes_max: self.number(name::SASL_SERVER_MAX_RECEIVE_SIZE),
+            failure_delay: self.millis(name::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS),
         };
         for mechanism in self.mechanisms()? {
             let lookup = Self {
                 mechanism: mechanism.name(),
                 ..self
             };
-            lookup.check_class("sasl.server.callback.handler.class", &HANDLERS)?;
+            lookup.check_class(name::SASL_SERVER_CALLBACK_HANDLER_CLASS, &HANDLERS)?;
             let options = lookup.login_options(mechanism)?;
             match mechanism {
                 Mechanism::Plain => listener.plain_users = plain_users(options),
                 Mechanism::OAuthBearer => listener.oauth = Some(lookup.oauth(&options)?),
                 Mechanism::Scram(_) => {}
             }
-            let lifetime = Some(lookup.millis("connections.max.reauth.ms"));
+            let lifetime = Some(lookup.millis(name::CONNECTIONS_MAX_REAUTH_MS));
             let lifetime = lifetime.filter(|lifetime| !lifetime.is_zero());
             listener.mechanisms.push((mechanism, lifetime));
         }
@@ -388,7 +388,7 @@ impl<'a> Lookup<'a> {
             "oauthbearer.DefaultJwtValidator",
             "oauthbearer.BrokerJwtValidator",
         ];
-        self.check_class("sasl.oauthbearer.jwt.validator.class", &validators)?;
+        self.check_class(name::SASL_OAUTHBEARER_JWT_VALIDATOR_CLASS, &validators)?;
         let required = |name: &str| match self.list(name).next() {
             Some(_) => Ok(self.text(name).trim().to_owned()),
             None => Err(self.invalid(name, "is required, because OAUTHBEARER is enabled")),
@@ -411,18 +411,18 @@ impl<'a> Lookup<'a> {
                 value => value,
             }
         };
-        let audiences = self.list("sasl.oauthbearer.expected.audience");
+        let audiences = self.list(name::SASL_OAUTHBEARER_EXPECTED_AUDIENCE);
         Ok(OAuthConfig {
-            jwks_url: required("sasl.oauthbearer.jwks.endpoint.url")?,
+            jwks_url: required(name::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL)?,
             tls: tls.map_err(|error| self.invalid(JAAS, &error.to_string()))?,
             issuer: expected("issuer")?,
             audiences: expected("audience").map(|_| audiences.map(Into::into).collect())?,
-            subject_claim: required("sasl.oauthbearer.sub.claim.name")?,
+            subject_claim: required(name::SASL_OAUTHBEARER_SUB_CLAIM_NAME)?,
             groups_claim: self.groups_claim().map(str::to_owned),
-            clock_skew_ms: self.number::<i64>("sasl.oauthbearer.clock.skew.seconds") * 1000,
-            refresh: self.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
-            backoff: self.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"),
-            backoff_max: self.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"),
+            clock_skew_ms: self.number::<i64>(name::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS) * 1000,
+            refresh: self.millis(name::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS),
+            backoff: self.millis(name::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS),
+            backoff_max: self.millis(name::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS),
         })
     }
 

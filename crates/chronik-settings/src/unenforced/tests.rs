@@ -149,8 +149,8 @@ fn only_a_flag_turns_off_the_authorizer_of_the_file() {
     let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let is_refused = |source| {
         let given = [(class, Source::File), ("", source)];
-        let given =
-            given.map(|(value, source)| (CLASS_NAME.name.to_owned(), value.to_owned(), source));
+        let given = given
+            .map(|(value, source)| ("authorizer.class.name".to_owned(), value.to_owned(), source));
         NodeConfig::resolve(given).is_err()
     };
     assert!(is_refused(Source::Environment) && !is_refused(Source::Flag));

@@ -91,11 +91,11 @@ fn jks_stores_are_read_with_their_two_passwords() {
 }
 
 #[test]
-fn a_password_may_be_escaped_as_for_a_properties_file() {
+fn a_password_is_trimmed_and_otherwise_taken_literally() {
     let mut settings = settings("chains/p521.jks", "", "");
     for (password, opens) in [
         (r"störe\secret", true),
-        (r"störe\\secret", true),
+        (r"störe\\secret", false),
         ("störe\\secret\n", true),
         ("störesecret", false),
     ] {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_cli::os::signals;
 use chronik_cli::{Failure, Outcome, Start, StartupFiles, Summary};
+use chronik_config::name;
 use chronik_io::{Env, ExitCode};
 use chronik_server::{Node, Plugins, Protections, StartError};
 use chronik_settings::NodeConfig;
@@ -39,12 +40,9 @@ pub(super) fn run(start: Start) -> Outcome {
         stops_with_stdin,
         is_dev,
     } = start;
-    let levels = logging::init(
-        config.text("chronik.log.level"),
-        config.text("chronik.log.format"),
-    )
-    .map_err(|message| Failure::new(ExitCode::Usage, message))?;
-    chronik_io::log_fatal_signals(config.text("chronik.log.format") == "json");
+    let levels = logging::init(config.text(name::LOG_LEVEL), config.text(name::LOG_FORMAT))
+        .map_err(|message| Failure::new(ExitCode::Usage, message))?;
+    chronik_io::log_fatal_signals(config.text(name::LOG_FORMAT) == "json");
     for remark in remarks {
         tracing::warn!(event = "settings", "{remark}");
     }

@@ -290,6 +290,19 @@ async fn a_dynamic_broker_configuration_applies_at_once_and_is_described_with_it
 }
 
 #[tokio::test]
+async fn a_value_with_a_unit_is_stored_in_its_plain_form() {
+    let dir = data_dir();
+    let (_node, connection) = start(&dir).await;
+    create_topic(&connection, "t", &[("retention.ms", "2d")]).await;
+    let set = |value| alter(&connection, (TOPIC, "t"), "retention.bytes", Some(value));
+    assert_eq!(set("1.5 GiB").await, "NONE ");
+    assert!(set("1G").await.starts_with("INVALID_CONFIG"));
+    let stored = describe(&connection, TOPIC, "t").await;
+    let values = ["retention.ms", "retention.bytes"].map(|name| stored[name].value.as_deref());
+    assert_eq!(values, [Some("172800000"), Some("1610612736")]);
+}
+
+#[tokio::test]
 async fn a_nodes_own_settings_give_topics_their_defaults() {
     let dir = data_dir();
     let file = dir.path().join("chronik.toml");

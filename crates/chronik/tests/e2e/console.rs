@@ -202,7 +202,7 @@ fn without_a_login_the_console_is_guarded_and_writable_only_on_loopback() {
         (&json!("a/b"), &json!(2))
     );
     let group = local.get("/group?name=a%2Fb");
-    assert_eq!(column(&group["findings"], "cause"), json!(["no_members"]));
+    assert_eq!(column(&group["findings"], "code"), json!(["no_members"]));
     assert!(group["partitions"][0]["lag_ms"].is_i64(), "{group}");
 
     let cluster = local.get("/cluster");

@@ -76,7 +76,7 @@ fn a_directory_of_disk_format_1_is_readable_and_writable() {
     let node = start();
     assert_eq!(read(&node, "memory").len(), 51);
 
-    // The sample's feature level predates transactions.
+    // The sample predates transactions. The start has raised its level, but only the upgrade raises Kafka's.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let init = || {
         runtime.block_on(async {
@@ -85,8 +85,7 @@ fn a_directory_of_disk_format_1_is_readable_and_writable() {
             producer.await.map(|producer| producer.protocol())
         })
     };
-    let refused = init().unwrap_err().to_string();
-    assert!(refused.contains("chronik cluster upgrade"), "{refused}");
+    assert_eq!(init().unwrap(), TransactionVersion::V1);
     run(chronik, &["cluster", "upgrade"], Some(&node));
     assert_eq!(init().unwrap(), TransactionVersion::V2);
 }
@@ -129,11 +128,13 @@ impl<'a> Secured<'a> {
     }
 }
 
-/// Whether `now` equals `then`. `now` may have additional keys, because a later release may have added them.
+/// Whether `now` equals `then`. `now` may have additional keys, because a later release may have added them. It
+/// lacks `member`, which repeated the first of `members`.
 fn is_unchanged(then: &Value, now: &Value) -> bool {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => then
             .iter()
+            .filter(|(key, _)| *key != "member")
             .all(|(key, then)| now.get(key).is_some_and(|now| is_unchanged(then, now))),
         (Value::Array(then), Value::Array(now)) => {
             then.len() == now.len() && then.iter().zip(now).all(|(a, b)| is_unchanged(a, b))

@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use chronik_config::name;
 use chronik_io::text::decode_secret;
 use chronik_settings::Source;
 
@@ -13,18 +14,24 @@ use crate::text_file;
 
 const SECRETS: &str = "/etc/kafka/secrets";
 /// The settings that can supply the key store, and those that can supply the trust store.
-const KEY_STORE: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.certificate.chain"];
-const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
+const KEY_STORE: [&str; 2] = [
+    name::SSL_KEYSTORE_LOCATION,
+    name::SSL_KEYSTORE_CERTIFICATE_CHAIN,
+];
+const TRUST_STORE: [&str; 2] = [
+    name::SSL_TRUSTSTORE_LOCATION,
+    name::SSL_TRUSTSTORE_CERTIFICATES,
+];
 
 /// The image's variables that name a file in the secrets directory. Each row holds the variable, the setting that
 /// receives the file's path or content, and the settings that can supply the same store.
 #[rustfmt::skip]
 const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
-    ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location", KEY_STORE),
-    ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password", KEY_STORE),
-    ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password", KEY_STORE),
-    ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location", TRUST_STORE),
-    ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password", TRUST_STORE),
+    ("KAFKA_SSL_KEYSTORE_FILENAME", name::SSL_KEYSTORE_LOCATION, KEY_STORE),
+    ("KAFKA_SSL_KEYSTORE_CREDENTIALS", name::SSL_KEYSTORE_PASSWORD, KEY_STORE),
+    ("KAFKA_SSL_KEY_CREDENTIALS", name::SSL_KEY_PASSWORD, KEY_STORE),
+    ("KAFKA_SSL_TRUSTSTORE_FILENAME", name::SSL_TRUSTSTORE_LOCATION, TRUST_STORE),
+    ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", name::SSL_TRUSTSTORE_PASSWORD, TRUST_STORE),
 ];
 
 type Variables = Vec<(OsString, OsString)>;

@@ -1,6 +1,8 @@
 //! Carries the security of Kafka's controller and inter-broker listeners over to the internal listener, which replaces
 //! both. If either has TLS, the nodes require TLS.
 
+use chronik_config::name;
+use chronik_config::name::INTERNAL_TLS;
 use chronik_settings::{INTERNAL_LISTENER, Setting, parse_protocol_map};
 use chronik_types::SecurityProtocol;
 
@@ -8,8 +10,7 @@ use super::{CONTROLLER_NAMES, LISTENERS, Translation, items, listener_name};
 
 pub(super) const INTER_BROKER_LISTENER: &str = "inter.broker.listener.name";
 pub(super) const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
-const PROTOCOLS: &str = "listener.security.protocol.map";
-const INTERNAL_TLS: &str = "chronik.internal.tls";
+const PROTOCOLS: &str = name::LISTENER_SECURITY_PROTOCOL_MAP;
 
 impl Translation<'_> {
     pub(super) fn internal_security(&mut self) -> Result<(), String> {
@@ -20,8 +21,7 @@ impl Translation<'_> {
         let named = [INTER_BROKER_LISTENER, INTER_BROKER_PROTOCOL].map(|name| self.text(name));
         let inter_broker = named.iter().find(|name| !name.is_empty());
         let inter_broker = inter_broker.map(|name| name.to_ascii_uppercase());
-        let has_others =
-            !(self.text("chronik.voters").is_empty() && self.text("chronik.join").is_empty());
+        let has_others = !(self.text(name::VOTERS).is_empty() && self.text(name::JOIN).is_empty());
         let protocol_of = |name: &str| {
             map.get(name)
                 .copied()
@@ -92,7 +92,7 @@ impl Translation<'_> {
         let is_removed = |name: &str| {
             of_controller(name)
                 || (has_own_sasl && name.starts_with("sasl."))
-                || (has_own_tls && name == "ssl.client.auth")
+                || (has_own_tls && name == name::SSL_CLIENT_AUTH)
         };
         let removed: Vec<_> = self
             .given
@@ -133,8 +133,8 @@ impl Translation<'_> {
         self.given.extend(copies);
         // In Kafka, `ssl.client.auth` without a listener prefix does not apply to a SASL listener. If the original
         // listener has SASL, keep that setting from applying to the internal listener too.
-        if protocol.has_sasl() && self.get("ssl.client.auth").is_some() {
-            self.set_default(&internal("ssl.client.auth"), "none".to_owned(), source);
+        if protocol.has_sasl() && self.get(name::SSL_CLIENT_AUTH).is_some() {
+            self.set_default(&internal(name::SSL_CLIENT_AUTH), "none".to_owned(), source);
         }
     }
 }

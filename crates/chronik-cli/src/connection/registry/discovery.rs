@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chronik_client::each_node::Unavailable;
 use chronik_client::{ClientError, ConfigEntry, ConfigTarget};
+use chronik_config::name;
 use chronik_findings::report::{Query, RegistryListener};
 use chronik_settings::Endpoint;
 
@@ -97,14 +98,14 @@ fn listener_in(entries: &[ConfigEntry]) -> Option<RegistryListener> {
             .and_then(|entry| entry.value.as_deref())
             .unwrap_or_default()
     };
-    let listener = Endpoint::parse(get("chronik.registry.listener")).ok()?;
-    let mut kafka = get("listeners")
+    let listener = Endpoint::parse(get(name::REGISTRY_LISTENER)).ok()?;
+    let mut kafka = get(name::LISTENERS)
         .split(',')
         .filter_map(|text| Endpoint::parse(text.trim()).ok());
     Some(RegistryListener {
         address: listener.address(),
         is_beside_kafka: listener.is_wildcard() || kafka.any(|own| own.host == listener.host),
-        is_https: get("chronik.http.tls").eq_ignore_ascii_case("true"),
+        is_https: get(name::HTTP_TLS).eq_ignore_ascii_case("true"),
     })
 }
 

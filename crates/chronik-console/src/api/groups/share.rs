@@ -1,8 +1,8 @@
 //! The additional data on the page of a share group: its settings, redeliveries and dead letters.
 
 use chronik_client::{ConfigTarget, ShareDelivery};
+use chronik_config::name::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::group_config::DEAD_LETTER_TOPIC;
 use serde_json::{Value, json};
 
 use crate::api::Call;
@@ -30,7 +30,7 @@ pub(in crate::api) async fn configs(call: &Call) -> crate::api::Outcome {
     entries.sort_by_cached_key(|entry| (entry.source.name() != "group", entry.name.clone()));
     for entry in entries
         .iter_mut()
-        .filter(|entry| entry.name == DEAD_LETTER_TOPIC)
+        .filter(|entry| entry.name == ERRORS_DEADLETTERQUEUE_TOPIC_NAME)
     {
         let topic = entry.value.as_deref().map_or("", str::trim);
         if !topic.is_empty()

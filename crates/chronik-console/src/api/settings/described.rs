@@ -1,7 +1,7 @@
 //! Settings as DescribeConfigs returns them, with their documentation and synonyms.
 
 use chronik_client::{ConfigSource, ConfigTarget, DocumentedConfig};
-use chronik_controller::topic_config::{TOPIC_CONFIGS, topic_config};
+use chronik_config::{Listing, TOPIC_CONFIGS, name, topic_config};
 
 use crate::api::Call;
 use crate::error::ApiError;
@@ -38,7 +38,7 @@ pub(super) async fn describe(
         .collect();
     for row in TOPIC_CONFIGS
         .iter()
-        .filter(|row| row.is_optional_feature() && matches!(target, ConfigTarget::Topic(_)))
+        .filter(|row| row.listing == Listing::Feature && matches!(target, ConfigTarget::Topic(_)))
     {
         let description = Some(
             row.doc
@@ -108,7 +108,7 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
     }
     setting.inherited = if setting.source != own {
         setting.value.clone()
-    } else if name == "chronik.durability" {
+    } else if name == name::DURABILITY {
         // The inherited value is unknown, because the topic's own value hides the cluster's and no broker setting
         // exposes it.
         None

@@ -84,7 +84,7 @@ fn the_limits_refuse_new_acls_and_a_deletion_of_too_many_deletes_none() {
 /// The stored samples must stay readable in later releases.
 #[test]
 fn stored_samples_of_acls_are_read() {
-    let mut world = World::at_level(ChronikVersion::Baseline);
+    let mut world = World::at_stored_level(3);
     let acls = vec![
         read("a"),
         on_topic(Permission::Deny, AclOperation::All, "b-"),

@@ -1,11 +1,13 @@
 //! The back-off and order settings of a share group.
 
+use chronik_config::name::{
+    SHARE_ORDER, SHARE_RELEASE_BACKOFF_MAX_MS, SHARE_RELEASE_BACKOFF_MODE, SHARE_RELEASE_BACKOFF_MS,
+};
 use chronik_types::ChronikVersion;
 
 use super::imports::alter_resource;
 use super::registry::at_level;
 use super::*;
-use crate::group_config::{BACKOFF, BACKOFF_MAX, BACKOFF_MODE, SHARE_ORDER};
 
 #[test]
 fn a_backoff_stays_within_the_brokers_limit_and_an_order_is_known() {
@@ -19,9 +21,9 @@ fn a_backoff_stays_within_the_brokers_limit_and_an_order_is_known() {
         )
     };
     for (name, valid, invalid) in [
-        (BACKOFF_MODE, "fixed", "on"),
-        (BACKOFF, "60000", "60001"),
-        (BACKOFF_MAX, "60000", "60001"),
+        (SHARE_RELEASE_BACKOFF_MODE, "fixed", "on"),
+        (SHARE_RELEASE_BACKOFF_MS, "60000", "60001"),
+        (SHARE_RELEASE_BACKOFF_MAX_MS, "60000", "60001"),
         (SHARE_ORDER, "key", "true"),
     ] {
         assert_eq!(set(name, valid), Ok(()));

@@ -207,7 +207,7 @@ fn stored_samples_of_client_quotas_are_read() {
         entries: entries.map(Result::unwrap).into(),
         validate_only: false,
     });
-    let mut world = World::at_level(chronik_types::ChronikVersion::Baseline);
+    let mut world = World::at_stored_level(3);
     world.submit(request.clone());
     let stored = |kind: &str| {
         let folder = env!("CARGO_MANIFEST_DIR");

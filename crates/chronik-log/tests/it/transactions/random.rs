@@ -112,7 +112,11 @@ impl Coordinator {
         self.high_watermark = node.log.offsets().log_end;
         let key = node.log.key();
         let before = with_power(node, latest_values);
-        let cleaned = node.manager.clean(key.topic_id, key.partition).await;
+        let mut cleaned = node.manager.clean(key.topic_id, key.partition).await;
+        // A pass ends early if background work changes the log under it. The cleaner then runs another pass.
+        if matches!(cleaned, Err(chronik_log::LogError::Busy)) {
+            cleaned = node.manager.clean(key.topic_id, key.partition).await;
+        }
         if let Some(after) = with_power(node, latest_values) {
             assert_eq!(Some(after), before);
         }

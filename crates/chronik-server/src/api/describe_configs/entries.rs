@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use chronik_controller::broker_config::{
-    BROKER_CONFIGS, UpdateMode, broker_config, is_listed_only_when_set,
+use chronik_config::{
+    BROKER_CONFIGS, CLIENT_METRICS_CONFIGS, ConfigType, GROUP_CONFIGS, Listing, TOPIC_CONFIGS,
+    UpdateMode, broker_config, is_listed_only_when_set, name,
 };
-use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, GroupConfig};
-use chronik_controller::topic_config::{ConfigType, TOPIC_CONFIGS};
 use chronik_controller::{ConfigResource, topic_import};
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_configs_response::{
@@ -14,7 +13,7 @@ use chronik_protocol::generated::describe_configs_response::{
 };
 use chronik_settings::broker::{BrokerSettings, Effective, MIN_ISR, Origin};
 use chronik_settings::in_force::{InForce, Value, default_min_isr};
-use chronik_settings::{Endpoint, Kind, SETTINGS, Setting, parse_endpoints};
+use chronik_settings::{Endpoint, SETTINGS, Setting, parse_endpoints};
 use chronik_types::{CollectBTree, TopicName};
 
 use crate::telemetry::log_levels::LogLevels;
@@ -127,7 +126,7 @@ impl Entries<'_> {
         let own = ConfigResource::Topic(topic.clone());
         let rows = TOPIC_CONFIGS.iter().filter(|row| wanted.has(row.name));
         let rows = rows
-            .filter(|row| row.applies_to_all_topics() || image.config(&own, row.name).is_some());
+            .filter(|row| row.listing == Listing::Always || image.config(&own, row.name).is_some());
         let rows = rows.map(|row| {
             let set = image.config(&own, row.name).map(|value| Effective {
                 value,
@@ -140,7 +139,7 @@ impl Entries<'_> {
             let value = self.in_force.topic_setting(topic, replicas, row.name);
             self.write(Entry {
                 name: row.name,
-                kind: Some(row.kind),
+                kind: Some(row.config_type),
                 sensitive: false,
                 read_only: false,
                 doc: row.doc,
@@ -183,8 +182,8 @@ impl Entries<'_> {
         let entry = match (broker_config(name), setting) {
             (Some(row), _) => Entry {
                 name,
-                kind: Some(row.kind),
-                sensitive: row.sensitive,
+                kind: Some(row.config_type),
+                sensitive: row.is_sensitive(),
                 read_only: row.mode == UpdateMode::ReadOnly,
                 doc: row.doc,
                 value,
@@ -192,7 +191,7 @@ impl Entries<'_> {
             },
             (None, Some(setting)) => Entry {
                 name,
-                kind: Some(kind_of(setting.kind)),
+                kind: Some(setting.config_type),
                 sensitive: setting.kind.is_sensitive(),
                 read_only: true,
                 doc: setting.doc,
@@ -230,8 +229,8 @@ impl Entries<'_> {
                 let row = broker_config(name);
                 self.write(Entry {
                     name,
-                    kind: row.map(|row| row.kind),
-                    sensitive: row.is_none_or(|row| row.sensitive),
+                    kind: row.map(|row| row.config_type),
+                    sensitive: row.is_none_or(|row| row.is_sensitive()),
                     read_only: row.is_none(),
                     doc: row.map_or("", |row| row.doc),
                     value: Some(found),
@@ -267,7 +266,7 @@ impl Entries<'_> {
     fn named(
         &self,
         resource: &ConfigResource,
-        row: &'static GroupConfig,
+        row: &'static Setting,
         origin: Origin,
     ) -> DescribeConfigsResourceResult {
         let set = self.in_force.settings.image.config(resource, row.name);
@@ -275,7 +274,7 @@ impl Entries<'_> {
         let mut synonyms: Vec<_> = set.map(|found| (row.name, found)).into_iter().collect();
         let default = by_default(row.name, row.default);
         let mut value = set.unwrap_or(default.1);
-        match row.broker_synonym() {
+        match row.broker_synonym {
             Some(name) if origin == Origin::Group => {
                 synonyms.extend(self.chain(name, 1));
                 value = synonyms.first().map_or(value, |(_, found)| *found);
@@ -285,7 +284,7 @@ impl Entries<'_> {
         }
         self.write(Entry {
             name: row.name,
-            kind: Some(row.kind),
+            kind: Some(row.config_type),
             sensitive: false,
             read_only: false,
             doc: row.doc,
@@ -312,7 +311,7 @@ impl Entries<'_> {
 /// names, but Chronik's settings may omit them.
 fn as_kafka_writes(name: &str, value: &str) -> Str {
     let endpoints = match name {
-        "listeners" | "advertised.listeners" => parse_endpoints(value).ok(),
+        name::LISTENERS | name::ADVERTISED_LISTENERS => parse_endpoints(value).ok(),
         _ => None,
     };
     match endpoints {
@@ -332,23 +331,10 @@ fn by_default<'a>(name: &'a str, value: &'a str) -> (&'a str, Effective<'a>) {
 /// The names that Kafka falls back to if `name` is not set.
 fn fallbacks(name: &str) -> &'static [&'static str] {
     match name {
-        "log.retention.ms" => &["log.retention.minutes", "log.retention.hours"],
-        "log.roll.ms" => &["log.roll.hours"],
-        "log.roll.jitter.ms" => &["log.roll.jitter.hours"],
+        name::LOG_RETENTION_MS => &["log.retention.minutes", "log.retention.hours"],
+        name::LOG_ROLL_MS => &["log.roll.hours"],
+        name::LOG_ROLL_JITTER_MS => &["log.roll.jitter.hours"],
         "log.flush.interval.ms" => &["log.flush.scheduler.interval.ms"],
         _ => &[],
-    }
-}
-
-/// Maps the kind of a Chronik setting to Kafka's configuration type.
-fn kind_of(kind: Kind) -> ConfigType {
-    match kind {
-        Kind::Text | Kind::Path | Kind::Choice(_) => ConfigType::String,
-        Kind::Bool => ConfigType::Boolean,
-        Kind::Int(_, max) | Kind::Optional(_, max) if max <= i64::from(i32::MAX) => ConfigType::Int,
-        Kind::Int(..) | Kind::Optional(..) => ConfigType::Long,
-        Kind::Ratio => ConfigType::Double,
-        Kind::Endpoints | Kind::Voters => ConfigType::List,
-        Kind::Secret | Kind::Password => ConfigType::Password,
     }
 }

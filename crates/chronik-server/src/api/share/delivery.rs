@@ -8,9 +8,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use chronik_config::name::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
 use chronik_controller::ConfigResource;
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::group_config::DEAD_LETTER_TOPIC;
 use chronik_protocol::generated::{
     DescribeShareDeliveryRequest as Request, DescribeShareDeliveryResponse as Response,
 };
@@ -55,7 +55,9 @@ impl Handler for DescribeShareDelivery {
         }
         let may_list = context.may(AclOperation::Describe, Resource::CLUSTER);
         let groups = image.configured().filter_map(|resource| match resource {
-            ConfigResource::Group(id) => image.config(resource, DEAD_LETTER_TOPIC).map(|_| &**id),
+            ConfigResource::Group(id) => image
+                .config(resource, ERRORS_DEADLETTERQUEUE_TOPIC_NAME)
+                .map(|_| &**id),
             _ => None,
         });
         let groups = groups

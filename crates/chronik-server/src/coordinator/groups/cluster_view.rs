@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::topic_config::list;
+use chronik_config::{key, list};
 use chronik_controller::{MetadataDelta, MetadataImage, TopicImage};
 use chronik_coordinator::{ClusterMetadata, GroupTiming, StreamsConfig};
 use chronik_settings::broker::BrokerSettings;
@@ -56,9 +56,24 @@ impl ClusterMetadata for ClusterView {
 
     fn timing(&self, protocol: GroupProtocol, group: &str) -> GroupTiming {
         let group = GroupSettingsLookup::new(&self.image, &self.config, group);
-        let value = |name| group.millis(&format!("{}.{name}", protocol.name()));
-        let session_timeout = value("session.timeout.ms");
-        let interval = value("heartbeat.interval.ms");
+        let keys = match protocol {
+            GroupProtocol::Consumer => [
+                key::CONSUMER_SESSION_TIMEOUT_MS,
+                key::CONSUMER_HEARTBEAT_INTERVAL_MS,
+                key::CONSUMER_ASSIGNMENT_INTERVAL_MS,
+            ],
+            GroupProtocol::Share => [
+                key::SHARE_SESSION_TIMEOUT_MS,
+                key::SHARE_HEARTBEAT_INTERVAL_MS,
+                key::SHARE_ASSIGNMENT_INTERVAL_MS,
+            ],
+            GroupProtocol::Streams => [
+                key::STREAMS_SESSION_TIMEOUT_MS,
+                key::STREAMS_HEARTBEAT_INTERVAL_MS,
+                key::STREAMS_ASSIGNMENT_INTERVAL_MS,
+            ],
+        };
+        let [session_timeout, interval, assignment_interval] = keys.map(|key| group.get(&key));
         GroupTiming {
             session_timeout,
             // The heartbeat interval must be shorter than the session timeout. The group's values were validated when
@@ -69,7 +84,7 @@ impl ClusterMetadata for ClusterView {
             } else {
                 session_timeout / 3
             },
-            assignment_interval: value("assignment.interval.ms"),
+            assignment_interval,
         }
     }
 
@@ -88,11 +103,10 @@ impl ClusterMetadata for ClusterView {
 
     fn streams_config(&self, group: &str) -> StreamsConfig {
         let group = GroupSettingsLookup::new(&self.image, &self.config, group);
-        let replicas = group.number("streams.num.standby.replicas");
         StreamsConfig {
-            initial_delay: group.millis("streams.initial.rebalance.delay.ms"),
-            standby_replicas: usize::try_from(replicas).unwrap_or(usize::MAX),
-            rack_tags: list(group.text("streams.rack.aware.assignment.tags"))
+            initial_delay: group.get(&key::STREAMS_INITIAL_REBALANCE_DELAY_MS),
+            standby_replicas: group.get(&key::STREAMS_NUM_STANDBY_REPLICAS),
+            rack_tags: list(&group.get(&key::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS))
                 .map(Into::into)
                 .collect(),
         }

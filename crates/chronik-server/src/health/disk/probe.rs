@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_config::name;
 use chronik_io::fs::{File, OpenMode};
 use chronik_io::sync::Mutex;
 use chronik_io::{Env, WaitCause, is_out_of_space, is_too_many_open_files, task};
@@ -53,7 +54,7 @@ impl Probes {
             cause,
             last: Mutex::default(),
         };
-        let journal = Some(node.config.text("chronik.journal.dir")).filter(|dir| !dir.is_empty());
+        let journal = Some(node.config.text(name::JOURNAL_DIR)).filter(|dir| !dir.is_empty());
         Self {
             write: probe(&node.data_dir.path, WaitCause::DataDisk),
             read: probe(&node.data_dir.path, WaitCause::DiskRead),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_config::name;
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_regex::{Dialect, translate};
 use chronik_types::LogIndex;
@@ -140,7 +141,7 @@ impl Compiled {
     }
 
     fn interval(&self) -> Duration {
-        let ms = self.configs.get("interval.ms");
+        let ms = self.configs.get(name::INTERVAL_MS);
         let ms = ms.and_then(|text| text.trim().parse().ok());
         ms.map_or(INTERVAL_DEFAULT, Duration::from_millis)
     }

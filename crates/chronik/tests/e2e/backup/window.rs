@@ -49,7 +49,11 @@ fn deleted_records_and_topics_leave_the_store_after_the_window() {
     });
     let chunk = std::fs::read(&files(&site.store, "/chunks/")[0]).unwrap();
     assert!(!chunk.windows(6).any(|window| window == b"secret"));
-    site.fails("gone", "gone was deleted at");
+    // The next catalog no longer lists the topic, and it may have been written by now.
+    let ended = site.restore_into(&site.target, "gone");
+    let reasons = ["gone was deleted at", "the backup has no topic gone"];
+    let is_explained = reasons.iter().any(|reason| ended.stderr.contains(reason));
+    assert!(ended.code == Some(1) && is_explained, "{ended:#?}");
     site.fails(
         &format!("orders --at {then}"),
         "is before the restore window",

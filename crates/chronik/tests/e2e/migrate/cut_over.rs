@@ -298,7 +298,7 @@ fn a_plan_is_blocked_by_a_limit_that_the_source_has_raised() {
     assert_eq!(
         named(
             &plan,
-            "`chronik config set --cluster message.max.bytes=5000000`"
+            "`chronik config set --cluster 'message.max.bytes=5000000'`"
         )
         .as_array()
         .unwrap()

@@ -4,6 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use crc_fast::crc32_iscsi;
 use ring::hmac;
 
 use super::*;
@@ -28,17 +29,25 @@ fn call_as_non_member(address: &str, channel: u8, key: u16) -> String {
         &[0, 0, 0, 2],
         &[9; 16],
         &[0xff; 4],
-        &[7; 16],
+        b"01234567CRC2hint",
     ];
     let handshake = handshake.concat();
     let handshake_response = round_trip(&mut socket, &handshake).unwrap();
     let signed = [b"caller", &handshake[..], &handshake_response[..53]].concat();
     let proof = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b""), &signed);
     socket.write_all(&wire::frame(proof.as_ref())).unwrap();
-    match round_trip(&mut socket, &[&key.to_be_bytes()[..], &[0; 4]].concat()) {
-        Some(response) => String::from_utf8_lossy(&response[5..]).into_owned(),
-        None => "closed".to_owned(),
+    let message = [&key.to_be_bytes()[..], &[0; 4]].concat();
+    let head = [6, 0, crc32_iscsi(&message)].map(u32::to_be_bytes).concat();
+    socket
+        .write_all(&[&head[..], &crc32_iscsi(&head).to_be_bytes(), &message].concat())
+        .unwrap();
+    let mut head = [0; 16];
+    if socket.read_exact(&mut head).is_err() {
+        return "closed".to_owned();
     }
+    let mut response = vec![0; u32::from_be_bytes(*head.first_chunk().unwrap()) as usize];
+    socket.read_exact(&mut response).unwrap();
+    String::from_utf8_lossy(&response[5..]).into_owned()
 }
 
 fn has_logged(node: &Node, text: &str) -> bool {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_controller::topic_config::list;
+use chronik_config::{list, name};
 use chronik_controller::{ConfigResource, MetadataImage, TopicImage};
 use chronik_types::{CollectBTree, NodeId, PartitionId};
 
@@ -31,8 +31,8 @@ impl ThrottleLists {
         let resource = ConfigResource::Topic(topic.name.clone());
         let parse = |name| List::parse(image.config(&resource, name).unwrap_or_default());
         Self {
-            leaders: parse("leader.replication.throttled.replicas"),
-            followers: parse("follower.replication.throttled.replicas"),
+            leaders: parse(name::LEADER_REPLICATION_THROTTLED_REPLICAS),
+            followers: parse(name::FOLLOWER_REPLICATION_THROTTLED_REPLICAS),
         }
     }
 }

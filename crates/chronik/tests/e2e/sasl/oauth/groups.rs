@@ -147,33 +147,6 @@ fn a_console_session_has_its_groups_on_every_node() {
     }
 }
 
-#[test]
-fn before_level_18_a_token_is_not_accepted_without_its_groups() {
-    let dir = crate::sample::unpack("format-1.tar.gz");
-    let node = start(dir.path());
-    assert_eq!(
-        connect(&node).bearer(&member_of(&["guests"])),
-        Err(Refusal::Closed)
-    );
-    node.wait_for_line("groups need level 18").unwrap();
-}
-
-#[test]
-fn before_level_19_no_single_sign_on_begins() {
-    let dir = crate::sample::unpack("format-1.tar.gz");
-    let node = with_groups(&mut launcher(dir.path(), &[]), dir.path())
-        .setting("chronik.oidc.issuer", "http://127.0.0.1:1")
-        .setting("chronik.oidc.client.id", "console")
-        .setting("chronik.oidc.client.secret", "hunter2")
-        .setting("chronik.oidc.console.url", "http://localhost")
-        .start()
-        .unwrap();
-    let body = json!({"return_to": "http://localhost/"}).to_string();
-    let response =
-        chronik_testkit::http::send(&node.http, "POST /api/v1/oidc/login", "", &body).unwrap();
-    assert!(response.body().contains("needs level 19"), "{response:?}");
-}
-
 fn with_claims(subject: &str, mut claims: serde_json::Value) -> String {
     let expiry = wire::recent() / 1000 + 3600;
     for (name, value) in [

@@ -4,7 +4,8 @@
 
 use chronik_types::units::{SIZE, TIME, Units};
 
-use crate::setting::{Kind, Setting};
+use crate::kind::Kind;
+use crate::setting::Setting;
 
 impl Setting {
     /// Returns the plain form of a value, or the reason why the value is invalid.
@@ -15,20 +16,25 @@ impl Setting {
             | Kind::Secret
             | Kind::Password
             | Kind::Endpoints
-            | Kind::Voters => text.to_owned(),
-            Kind::Bool | Kind::Ratio => text.trim().to_ascii_lowercase(),
-            Kind::Int(..) | Kind::Optional(..) if self.name.ends_with(".per.second") => {
-                whole_rate(without_unit(self.name, text)?)
-            }
-            Kind::Int(..) | Kind::Optional(..) => without_unit(self.name, text)?,
-            Kind::Choice(words) => {
-                let text = text.split(',').map(str::trim).collect::<Vec<_>>().join(",");
-                let word = words.iter().find(|word| word.eq_ignore_ascii_case(&text));
-                word.map_or(text, |word| (*word).to_owned())
+            | Kind::Voters
+            | Kind::Replicas => text.to_owned(),
+            Kind::Bool => text.trim().to_ascii_lowercase(),
+            Kind::Int(..) | Kind::Double(..) | Kind::GzipLevel => without_unit(self.name, text)?,
+            Kind::Choice(words) | Kind::ListOf(words) => {
+                let spelled = text.split(',').map(str::trim).map(|item| {
+                    words
+                        .split('|')
+                        .find(|word| word.eq_ignore_ascii_case(item))
+                        .unwrap_or(item)
+                });
+                spelled.collect::<Vec<_>>().join(",")
             }
         };
-        self.kind.check(&plain)?;
-        Ok(plain)
+        match self.check(&plain) {
+            Err(why) if plain != self.default => Err(self.kind.expectation().unwrap_or(why)),
+            // An empty text leaves a setting without a default unset.
+            _ => Ok(plain),
+        }
     }
 }
 
@@ -50,6 +56,14 @@ pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
 /// trimmed, and left for the broker to validate.
 pub fn plain_value(name: &str, text: &str) -> String {
     without_unit(name, text).unwrap_or_else(|_| text.trim().to_owned())
+}
+
+/// Returns the value that the cluster stores: without its unit if it has a valid one, and otherwise unchanged.
+pub fn stored_value(name: &str, text: &str) -> String {
+    let plain = without_unit(name, text)
+        .ok()
+        .filter(|plain| plain != text.trim());
+    plain.unwrap_or_else(|| text.to_owned())
 }
 
 /// Parses the value of a client quota. A byte rate may have a unit, such as `10MB` or `1.5 MiB/s`.
@@ -84,18 +98,6 @@ fn units_of(name: &str) -> Option<(&'static Units, u128)> {
     }
 }
 
-/// Rounds a fractional rate up to an integer, capped at `i64::MAX`. This is needed because Kafka's rates are doubles,
-/// and its value for "unlimited" is 1.7976931348623157E308.
-fn whole_rate(text: String) -> String {
-    match text.parse::<f64>() {
-        Ok(rate) if rate > 0.0 && text.parse::<i64>().is_err() => {
-            let whole = format!("{:.0}", rate.ceil()).parse::<i64>();
-            whole.unwrap_or(i64::MAX).to_string()
-        }
-        _ => text,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,7 +119,8 @@ mod tests {
             ("log.retention.bytes", "2gb", "2000000000"),
             ("log.cleaner.dedupe.buffer.size", "0.5Mi", "524288"),
             (rate, "1MiB/s", "1048576"),
-            (rate, "1.7976931348623157E308", "9223372036854775807"),
+            (rate, "1.7976931348623157E308", "1.7976931348623157E308"),
+            ("log.cleaner.backoff.ms", "0", "0"),
             ("delete.topic.enable", "FALSE ", "false"),
             ("log.cleanup.policy", "Compact, delete", "compact,delete"),
             (

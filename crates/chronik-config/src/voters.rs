@@ -31,17 +31,12 @@ impl fmt::Display for Voter {
 
 /// A listed voter with its parsed address.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Listed {
-    pub(crate) node_id: NodeId,
-    pub(crate) endpoint: Endpoint,
+pub struct Listed {
+    pub node_id: NodeId,
+    pub endpoint: Endpoint,
 }
 
-/// Validates a list of voters.
-pub(crate) fn check_voters(text: &str) -> Result<(), String> {
-    parse_voters(text).map(drop)
-}
-
-pub(crate) fn parse_voters(text: &str) -> Result<Vec<Listed>, String> {
+pub fn parse_voters(text: &str) -> Result<Vec<Listed>, String> {
     let mut listed: Vec<Listed> = Vec::new();
     for part in text.split(',').map(str::trim).filter(|p| !p.is_empty()) {
         let voter = parse_voter(part)?;
