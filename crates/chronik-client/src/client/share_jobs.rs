@@ -86,7 +86,8 @@ impl Client {
         jobs: &[FailedRange],
     ) -> Result<i64, ClientError> {
         let mut changed = 0;
-        for jobs in jobs.chunks(RANGES_MAX) {
+        let mut chunks = jobs.chunks(RANGES_MAX).peekable();
+        while let Some(jobs) = chunks.next() {
             let request = AlterShareJobsRequest {
                 group_id: group.into(),
                 topic_name: partition.0.as_str().into(),
@@ -103,7 +104,21 @@ impl Client {
                 )?;
                 Ok(response.changed)
             });
-            changed += Box::pin(altered).await?;
+            match Box::pin(altered).await {
+                // The leader has discarded these jobs, but cannot save that until more of them have made room. A later
+                // request saves both.
+                Err(error)
+                    if action == JobAction::Discard
+                        && error.code() == Some(ErrorCode::GroupMaxSizeReached)
+                        && chunks.peek().is_some() =>
+                {
+                    changed += jobs
+                        .iter()
+                        .map(|(offsets, _)| offsets.end - offsets.start)
+                        .sum::<i64>();
+                }
+                altered => changed += altered?,
+            }
         }
         Ok(changed)
     }

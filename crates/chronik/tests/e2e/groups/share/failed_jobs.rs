@@ -1,6 +1,8 @@
 //! Failed jobs on a real node: they are kept, listed, retried and discarded.
 
-use chronik_protocol::RecordHeader;
+use chronik_client::{Client, JobAction};
+use chronik_protocol::{Failure, RecordHeader};
+use chronik_types::{ErrorCode, PartitionId};
 use serde_json::Value;
 
 use super::*;
@@ -122,6 +124,51 @@ async fn failed_jobs_survive_a_kill_and_are_retried_or_discarded_by_their_group_
     await_status(&node, "3 failed jobs in jobs", true).await;
     node.run("group discard queue --yes", "");
     await_status(&node, "failed job", false).await;
+}
+
+#[tokio::test]
+async fn a_partition_pauses_while_its_failed_jobs_fill_the_memory_and_a_discard_ends_that() {
+    const RECORDS: i64 = 2_000_000;
+    let dir = data_dir();
+    let node = Node::start_with(dir.path(), &["--set", "chronik.memory.budget.bytes=8MiB"]);
+    let connection = connect(&node).await;
+    create_topic(&connection, "jobs", &[]).await;
+    let batch = jobs(10_000);
+    for _ in 0..=RECORDS / 10_000 {
+        assert_eq!(
+            produce(&connection, "jobs", batch.clone()).await.unwrap().0,
+            0
+        );
+    }
+    assert_eq!(reset(&connection, RECORDS).await, "NONE");
+    let mut a = Member::join(&connection, &node.kafka, "a").await;
+    // Each job has failed at another time, so that none shares a range.
+    let failed = (0..RECORDS).map(|offset| {
+        let failure = Failure {
+            count: 1,
+            at_seconds: offset << 20,
+            is_rejected: true,
+            is_retrying: false,
+            needs_letter: false,
+        };
+        (offset..offset + 1, failure)
+    });
+    let client = Client::connect(std::slice::from_ref(&node.kafka))
+        .await
+        .unwrap();
+    let partition = ("jobs".to_owned(), PartitionId::new(0));
+    let failed: Vec<_> = failed.collect();
+    let refused = client
+        .change_jobs(GROUP, &partition, JobAction::Restore, &failed)
+        .await;
+    assert_eq!(
+        refused.unwrap_err().code(),
+        Some(ErrorCode::GroupMaxSizeReached)
+    );
+    node.wait_for_line("no memory for more failed jobs");
+    assert_eq!(a.send(a.request(&[], 1)).await.1, []);
+    node.run("group discard queue --yes", "");
+    assert_eq!(a.acquire(1).await, [(RECORDS, RECORDS, 1)]);
 }
 
 #[tokio::test]
