@@ -304,9 +304,12 @@ impl SimWorld {
 }
 
 pub(crate) fn read_file(disk: &dyn Disk, path: &Path) -> Vec<u8> {
-    let file = disk.open(path, chronik_io::fs::OpenMode::Read).unwrap();
+    read_all_of(&*disk.open(path, chronik_io::fs::OpenMode::Read).unwrap())
+}
+
+fn read_all_of(file: &dyn chronik_io::fs::File) -> Vec<u8> {
     let len = usize::try_from(file.len().unwrap()).unwrap();
-    chronik_io::fs::read_up_to(&*file, 0, len).unwrap().to_vec()
+    chronik_io::fs::read_up_to(file, 0, len).unwrap().to_vec()
 }
 
 pub(crate) async fn write_file(disk: &dyn Disk, path: &Path, bytes: Vec<u8>) {
@@ -321,13 +324,17 @@ pub(crate) async fn write_file(disk: &dyn Disk, path: &Path, bytes: Vec<u8>) {
 async fn copy_dir(from: &SimDisk, to: &SimDisk, dir: &Path) {
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
+        // A running manager may remove the files of a deleted log meanwhile.
+        let Ok(entries) = from.list(&dir) else {
+            continue;
+        };
         to.create_dir_all(&dir).unwrap();
-        for entry in from.list(&dir).unwrap() {
+        for entry in entries {
             let path = dir.join(&entry.name);
             if entry.is_dir {
                 dirs.push(path);
-            } else {
-                write_file(to, &path, read_file(from, &path)).await;
+            } else if let Ok(file) = from.open(&path, chronik_io::fs::OpenMode::Read) {
+                write_file(to, &path, read_all_of(&*file)).await;
             }
         }
         to.sync_dir(&dir).await.unwrap();
