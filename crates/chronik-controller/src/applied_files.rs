@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_types::ChronikVersion;
 use chronik_types::{CollectBTree, ErrorCode, NodeId};
 
 use crate::error::{ApiError, ItemResult};
@@ -187,10 +188,13 @@ impl<'a> AppliedFiles<'a> {
         self.exist() && items.get(SALT).is_some_and(|salt| *salt != self.salt())
     }
 
-    /// Whether files may have been applied without being recorded, in the cluster that this one was restored from.
+    /// Whether files may have been applied without being recorded: by an older release on `restarted`, a node that
+    /// starts with data, or in the cluster that this one was restored from.
     #[must_use]
-    pub fn are_unrecorded(self) -> bool {
-        self.get(RESTORED).is_some() && !self.exist()
+    pub fn are_unrecorded(self, restarted: Option<NodeId>) -> bool {
+        let is_upgrading = !self.0.has_level(ChronikVersion::SafeDefaults);
+        let has_no_record = restarted.is_some_and(|node| self.get(&node_key(node)).is_none());
+        (is_upgrading && has_no_record) || (self.get(RESTORED).is_some() && !self.exist())
     }
 
     /// Returns `items` with each [`COMPLETE`] marker expanded: every recorded item that has the marker's prefix but is

@@ -40,9 +40,9 @@ pub enum ControllerRequest {
         /// The broker.
         node: NodeId,
     },
-    /// Kafka's CreateAcls. From level 3 of `chronik.version`.
+    /// Kafka's CreateAcls.
     CreateAcls(Vec<Acl>),
-    /// Kafka's DeleteAcls. From level 3 of `chronik.version`.
+    /// Kafka's DeleteAcls.
     DeleteAcls(Vec<AclFilter>),
     /// Kafka's CreateTopics.
     CreateTopics(CreateTopics),
@@ -54,7 +54,7 @@ pub enum ControllerRequest {
     CreatePartitions(CreatePartitions),
     /// Kafka's IncrementalAlterConfigs.
     IncrementalAlterConfigs(IncrementalAlterConfigs),
-    /// Kafka's AlterClientQuotas. From level 3 of `chronik.version`.
+    /// Kafka's AlterClientQuotas.
     AlterClientQuotas(AlterClientQuotas),
     /// Kafka's AllocateProducerIds.
     AllocateProducerIds {
@@ -69,11 +69,11 @@ pub enum ControllerRequest {
     ElectLeaders(ElectLeaders),
     /// Kafka's AlterPartitionReassignments.
     AlterPartitionReassignments(AlterPartitionReassignments),
-    /// Kafka's AlterUserScramCredentials. From level 3 of `chronik.version`.
+    /// Kafka's AlterUserScramCredentials.
     AlterScramCredentials(AlterScramCredentials),
-    /// Creates the first admin. From level 3 of `chronik.version`.
+    /// Creates the first admin.
     CreateAdmin(Box<CreateAdmin>),
-    /// Creates, renews or removes delegation tokens. From level 3 of `chronik.version`.
+    /// Creates, renews or removes delegation tokens.
     AlterToken(AlterToken),
     /// Moves leaderships back to the preferred replicas, a bounded number in each request.
     BalanceLeaders,
@@ -85,15 +85,15 @@ pub enum ControllerRequest {
     },
     /// Kafka's UpdateFeatures.
     UpdateFeatures(UpdateFeatures),
-    /// A cluster operation. From level 2 of `chronik.version`.
+    /// A cluster operation.
     Operate(Operate),
     /// Advances the planned moves and node removals by one step. The caller repeats the request after each metadata
-    /// change. From level 2 of `chronik.version`.
+    /// change.
     AdvanceMoves {
         /// The maximum number of partitions that may replicate data for a move at the same time.
         concurrent_max: u32,
     },
-    /// Elects the leaders that were chosen by comparing the replicas' log ends. From level 16 of `chronik.version`.
+    /// Elects the leaders that were chosen by comparing the replicas' log ends.
     CompleteElections(Vec<ChosenLeader>),
 }
 
@@ -247,13 +247,12 @@ pub enum WantedStatus {
     DiskFull,
     /// The broker's disk has free space again, so the broker may lead any partition.
     DiskFreed,
-    /// The broker's disk has this fault; `None` clears the fault. From level 16 of `chronik.version`.
+    /// The broker's disk has this fault; `None` clears the fault.
     DiskFault(Option<DiskFault>),
     /// The broker steps aside for the given cause: it gives up its leaderships and ISR memberships, except in
-    /// partitions that need it. `None` returns the broker to normal. From level 20 of `chronik.version`.
+    /// partitions that need it. `None` returns the broker to normal.
     Aside(Option<AsideCause>),
-    /// The broker steps aside because of failed network links, and no other broker can currently fetch from it. From
-    /// level 20 of `chronik.version`.
+    /// The broker steps aside because of failed network links, and no other broker can currently fetch from it.
     Unreachable,
 }
 
@@ -413,7 +412,7 @@ pub struct ElectLeaders {
     /// The partitions, or `None` for all. The response has the same order.
     pub topics: Option<Vec<(String, Vec<PartitionId>)>>,
     /// The log ends by which an unclean election chooses the leader. [`crate::image::MetadataImage::logs_to_compare`]
-    /// lists the logs to include. Only a controller that supports level 6 of `chronik.version` reads this field.
+    /// lists the logs to include.
     /// Without log ends, the leader is chosen by the order of the replicas.
     pub log_ends: Option<LogEnds>,
 }

@@ -66,6 +66,9 @@ pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
 pub fn supports_cluster_levels(image: &MetadataImage) -> bool {
     image.features().iter().all(|(name, level)| {
         let feature = SUPPORTED.iter().find(|feature| feature.name == name);
-        feature.is_some_and(|feature| (feature.min..=feature.max).contains(level))
+        // A registration raises a `chronik.version` below the minimum.
+        let is_high_enough =
+            |feature: &Feature| *level >= feature.min || name == ChronikVersion::NAME;
+        feature.is_some_and(|feature| is_high_enough(feature) && *level <= feature.max)
     })
 }

@@ -8,8 +8,6 @@ use chronik_config::{
     TOPIC_CONFIGS, broker_config, is_listed_only_when_set, subjects,
 };
 
-use crate::names::is_kept_by_cluster;
-
 const INTRODUCTION: &str = r#"# Configuration reference
 
 <!-- Generated from the tables of settings. Update with: UPDATE_EXPECT=1 cargo t -p chronik-settings reference -->
@@ -109,7 +107,7 @@ fn nodes() -> String {
                 setting.doc,
             );
         }
-        let dynamic_only = BROKER_CONFIGS.iter().filter(|c| is_kept_by_cluster(c.name));
+        let dynamic_only = BROKER_CONFIGS.iter().filter(|c| c.is_cluster_only);
         for config in dynamic_only.filter(|c| c.subject == title) {
             text += &format!(
                 "| `{}` | {} | {} | none, and not valid in the file | {} | {} |\n",
@@ -178,7 +176,8 @@ fn topics() -> String {
     let effective = TOPIC_CONFIGS.iter();
     for config in effective.filter(|config| config.effect == Effect::Dynamic) {
         let inherited = config.broker_synonym.unwrap_or(config.name);
-        let is_effective = Setting::by_name(inherited).is_some() || is_kept_by_cluster(inherited);
+        let is_effective = Setting::by_name(inherited).is_some()
+            || broker_config(inherited).is_some_and(|row| row.is_cluster_only);
         let inherited = is_effective.then(|| format!("`{inherited}`"));
         text += &format!(
             "| `{}` | {} | {} | {} | {} |\n",

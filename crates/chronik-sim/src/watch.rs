@@ -4,7 +4,6 @@
 //! - I3: each leader epoch of a partition has one leader, and only one incarnation of that node.
 //! - I4: nodes that have applied the same entry have the same image, and no node returns to an older entry.
 //! - I6: every ISR member has on stable storage all records that the leader considers committed.
-//! - Below level 2 of `chronik.version`, an image holds nothing that level 1 cannot read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

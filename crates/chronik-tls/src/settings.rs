@@ -162,7 +162,7 @@ impl TlsSettings {
                 .keys;
         }
         let password = self.key_password.as_deref().or(password);
-        let certified = entries.certified_key(password.unwrap_or_default().trim());
+        let certified = entries.certified_key(password.map_or("", without_line_end));
         let of_key = self.key.as_ref().unwrap_or(store);
         certified.map(Some).map_err(|error| {
             TlsError(match error {
@@ -213,8 +213,7 @@ impl Store {
             Self::File(path) => read_file(path).map_err(|error| failed(error.to_string()))?,
             Self::Pem(text) => text.clone().into_bytes(),
         };
-        // Kafka trims passwords too.
-        Entries::read(&bytes, password.map(str::trim))
+        Entries::read(&bytes, password.map(without_line_end))
             .map_err(|error| failed(self.explain(error, setting)))
     }
 
@@ -264,6 +263,11 @@ impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
+}
+
+/// A variable that is filled from a file often ends with that file's line end.
+fn without_line_end(password: &str) -> &str {
+    password.trim_end_matches(['\r', '\n'])
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {

@@ -218,8 +218,7 @@ impl StartupFiles {
         })
     }
 
-    /// Waits until all nodes support recording the applied files, and until any backup that conflicts with the files
-    /// has been restored.
+    /// Waits until any backup that conflicts with the files has been restored.
     async fn wait_until_applicable(&self, node: &dyn OwnNode, spec: &Spec) -> Mode {
         let mut is_unrecorded = false;
         let mut logged = None;
@@ -228,7 +227,7 @@ impl StartupFiles {
         loop {
             if let Some(image) = node.current_image().await {
                 let recorded = AppliedFiles(&image);
-                is_unrecorded |= recorded.are_unrecorded()
+                is_unrecorded |= recorded.are_unrecorded(self.has_data.then_some(self.node_id))
                     || (self.has_data && !recorded.exist() && spec.overlaps(&image));
                 let mut obstacle = None;
                 if !recorded.exist() && !is_unrecorded && !self.are_required {

@@ -29,21 +29,26 @@ fn parse(text: &str, group: &str) -> Result<Offsets, String> {
         .from_reader(text.as_bytes());
     for record in reader.records() {
         let record = record.map_err(|error| error.to_string())?;
-        let number = record.position().map_or(0, csv::Position::line);
-        let fields: Vec<_> = record
-            .iter()
-            .rev()
-            .skip_while(|field| field.is_empty())
-            .collect();
-        let invalid = || format!("line {number} is not TOPIC,PARTITION,OFFSET");
-        let (offset, partition, topic, of_group) = match fields[..] {
-            [] => continue,
-            [offset, partition, topic] => (offset, partition, topic, group),
-            [offset, partition, topic, of_group] => (offset, partition, topic, of_group),
-            _ => return Err(invalid()),
+        // The reader skips blank lines, and counts them as part of the next record.
+        let number = || {
+            let start = record.position().map_or(0, csv::Position::byte);
+            let rest = text
+                .get(usize::try_from(start).unwrap_or(0)..)
+                .unwrap_or_default();
+            text[..text.len() - rest.trim_start().len()]
+                .split('\n')
+                .count()
+        };
+        let fields = record.iter().map(|field| field.trim_matches('"'));
+        let fields: Vec<_> = fields.collect();
+        let used = fields.iter().rposition(|field| !field.is_empty());
+        let Some(last) = used else { continue };
+        let invalid = || format!("line {} is not TOPIC,PARTITION,OFFSET", number());
+        let [ref of_group @ .., topic, partition, offset] = fields[..=last] else {
+            return Err(invalid());
         };
         let is_header = offsets.is_empty() && partition.eq_ignore_ascii_case("partition");
-        if is_header || of_group != group {
+        if is_header || (!of_group.is_empty() && of_group.join(",") != group) {
             continue;
         }
         let (Ok(partition @ 0..), Ok(offset @ 0..)) = (partition.parse(), offset.parse()) else {
@@ -54,7 +59,8 @@ fn parse(text: &str, group: &str) -> Result<Offsets, String> {
             .is_some_and(|earlier| earlier != offset)
         {
             return Err(format!(
-                "line {number} has a second offset for {topic}-{partition}"
+                "line {} has a second offset for {topic}-{partition}",
+                number()
             ));
         }
     }
@@ -122,6 +128,7 @@ mod tests {
         )]));
         for text in [
             "orders,1,7\n\n",
+            "a,b, \"orders\", 1, 7",
             "orders,1,7,\n,,,\n",
             "\"a,b\",orders,1,7\nother,orders,1,9",
             "Topic;Partition;Offset\n\"orders\"; 1; 7",
@@ -137,7 +144,7 @@ mod tests {
         ] {
             assert!(parse(text, "a,b").is_err(), "{text}");
         }
-        let error = parse("orders,0,7\norders,1,x,\n", "a").unwrap_err();
-        assert_eq!(error, "line 2 is not TOPIC,PARTITION,OFFSET");
+        let error = parse("orders,0,7\n\n\norders,1,x,\n", "a").unwrap_err();
+        assert_eq!(error, "line 4 is not TOPIC,PARTITION,OFFSET");
     }
 }

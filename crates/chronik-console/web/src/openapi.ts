@@ -543,7 +543,7 @@ const follower = object(
     syncing_backlog: boolean,
     throttled: boolean,
   },
-  { being_added: about("Whether a move adds this replica. Nodes of release 0.1 do not report it.", boolean) },
+  { being_added: about("Whether a move adds this replica.", boolean) },
 );
 
 const transaction = object({

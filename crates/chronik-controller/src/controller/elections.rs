@@ -186,8 +186,7 @@ impl<'a> Elections<'a> {
             .iter()
             .find(|node| end_of(node).is_none())
         {
-            // A missing log end is not an error if there is only one candidate, or if it is that of an ELR member. A
-            // node of an older release collects no log ends when there is no choice between replicas.
+            // A missing log end is not an error if there is only one candidate, or if it is that of an ELR member.
             Some(_)
                 if unclean_candidates.len() == 1
                     || unclean_candidates

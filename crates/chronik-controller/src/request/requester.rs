@@ -4,8 +4,7 @@
 //! ```text
 //! envelope: kind u8 (30), version u8, principal, address as text, request
 //! ```
-//! Envelopes are sent from level 3 of `chronik.version`. A request that the node makes on its own behalf has no
-//! envelope.
+//! A request that the node makes on its own behalf has no envelope.
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use core::net::SocketAddr;

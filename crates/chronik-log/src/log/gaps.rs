@@ -197,12 +197,12 @@ impl PartitionLog {
         let gaps = &state.directory.gaps;
         let is_required = self.shared.integrity.requires_gaps.load(Ordering::Relaxed);
         let is_removed = gaps.lacks_first_segment || (is_required && !gaps.is_corrupt);
-        if is_required && !is_removed {
+        if !is_removed {
             tracing::warn!(
                 event = "gaps_accepted",
                 path = %self.dir.display(),
-                "segment-gaps is corrupt, as a crash can leave it; taking all gaps between the segments for those of \
-                 compaction"
+                "segment-gaps is corrupt after a crash, or missing during an upgrade; taking all gaps between the \
+                 segments for those of compaction"
             );
         }
         let accepted = (0..state.segments.len()).filter(|_| !is_removed);

@@ -1,6 +1,6 @@
 //! The second copies of the objects that every restore depends on: catalogs, indexes and group offsets.
 //!
-//! A copy is written after its original and deleted before it. There are no copies below feature level 17.
+//! A copy is written after its original and deleted before it. Objects of releases before 0.5.0 have none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

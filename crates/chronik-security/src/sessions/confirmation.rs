@@ -30,8 +30,7 @@ pub const CLAIM_LEASE: Duration = Duration::from_secs(30);
 pub struct Renewal {
     /// The `sub` claim.
     pub subject: String,
-    /// Which parts of the account the provider's UserInfo endpoint returned at the login. `None` if it did not respond,
-    /// or if the feature level is below 22.
+    /// Which parts of the account the provider's UserInfo endpoint returned at the login. `None` if it did not respond.
     pub user_info: Option<UserInfoParts>,
     pub refresh_token: Option<SecretBytes>,
     /// The number of refreshes that were tried.

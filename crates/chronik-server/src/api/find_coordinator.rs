@@ -1,8 +1,7 @@
 //! FindCoordinator: v0-v6. Returns the node that coordinates a group or a transactional id.
 //!
 //! Behaviour: the first lookup creates the coordinator's internal topic, and waits until the topic exists. Lookups of a
-//! share coordinator are refused with an error that clients do not retry. Lookups of a transaction coordinator are
-//! refused in the same way if the feature level does not support transactions. Version notes: v1 adds key types and
+//! share coordinator are refused with an error that clients do not retry. Version notes: v1 adds key types and
 //! error messages; v4 takes many keys, and returns a separate error for each (KIP-699); v6 adds share coordinators.
 
 use std::ops::RangeInclusive;

@@ -5,8 +5,7 @@
 //! request:  version u8, list of (topic id, partition i32)
 //! response: version u8, list of optional (log start offset i64, high watermark i64) in the order of the request
 //! ```
-//! A request is sent to the leader only if no in-sync replica on this node knows both offsets, and if the leader
-//! supports level 6 of `chronik.version`.
+//! A request is sent to the leader only if no in-sync replica on this node knows both offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

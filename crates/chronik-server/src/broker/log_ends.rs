@@ -4,7 +4,6 @@
 //! request:  version u8, list of (topic id, partition i32)
 //! response: version u8, list of log ends in the order of the request
 //! ```
-//! Requests are sent only while all running nodes support level 6 of `chronik.version`.
 //! Out of scope: the choice among the replicas (`chronik-controller`).
 
 use std::sync::Arc;

@@ -9,9 +9,6 @@
 //! ```
 //! Kafka messages have no size prefix. The serving node admits each Kafka request as it would on a client listener,
 //! with the user's principal and address. The ACLs, quotas and audit log of the serving node therefore apply.
-//!
-//! Requests are sent only to nodes that have registered with support for level 4 of `chronik.version`. Kinds 5 and 6
-//! need level 6, kinds 7 and 8 need level 7, and kind 9 needs level 14.
 
 mod reports;
 

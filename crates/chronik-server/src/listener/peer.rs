@@ -110,8 +110,8 @@ impl PeerContext {
         let key = PeerApiKey::from_code(request.key);
         let mut caller = *accepted;
         let mut verdict = Admission::of(self, &caller);
-        // For a join request, check the joining node instead of the caller. The caller may be a member that runs an
-        // older version, and older versions forward the join request of any node.
+        // For a join request, check the joining node instead of the caller. The caller may be a member that
+        // forwards it.
         if verdict == Admission::Admitted && key == Some(PeerApiKey::Join) {
             caller.peer.member = Join::decode(&request.body).ok()?.member;
             verdict = Admission::of(self, &caller);

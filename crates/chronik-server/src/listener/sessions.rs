@@ -5,8 +5,7 @@
 //! credential valid. A logout removes the session from so many holders that the remaining holders are not a majority. A
 //! holder that missed the logout therefore cannot revive the session.
 //!
-//! Requests are sent only to nodes that have registered with support for level 6 of `chronik.version`. Out of scope:
-//! any cache or stored state.
+//! Out of scope: any cache or stored state.
 
 pub(crate) mod refresh;
 mod token;

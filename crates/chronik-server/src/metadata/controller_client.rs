@@ -61,7 +61,7 @@ impl ControllerClient {
         Ok((index, R::response(response)))
     }
 
-    /// Like [`Self::submit`], on a client's behalf. Passing a requester needs level 3 of `chronik.version`.
+    /// Like [`Self::submit`], on a client's behalf.
     pub(crate) async fn submit_for(
         &self,
         requester: Option<Requester>,

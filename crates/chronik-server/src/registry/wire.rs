@@ -7,7 +7,7 @@
 //!   1 group check:  nothing
 //!   2 lookup:       optionally the topic, the context, is-value bool, strategy u8, wants-source bool, and the id as
 //!                   encoded in a record
-//!   3 record check: nothing (sent only to nodes that support level 9)
+//!   3 record check: nothing
 //! response, by kind:
 //!   0: outcome u8 (0 served, 1 not the leader, 2 unknown), then if served the status u16 and the body
 //!   1: a byte that says whether another registry is running

@@ -174,7 +174,7 @@ impl ReplicaManager {
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         // The replication throttle rates are applied first, so that no new replica starts at an outdated rate.
         self.apply_rates(image);
-        // Above the baseline, every node has had a start that wrote the files. The baseline itself does not show that,
+        // An upgrade is finalised after every node has written the files. The baseline itself does not show that,
         // because the controller raises older metadata to it before the logs are opened.
         if image.has_level(ChronikVersion::SafeDefaults) {
             self.logs.require_gap_files();

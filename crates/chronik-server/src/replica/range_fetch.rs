@@ -40,7 +40,7 @@ pub(crate) struct RangeFetch {
     /// that both logs have the same history. The offset is at or after the last offset of the range. If this field is
     /// `None`, only committed records are returned.
     pub(crate) witness: Option<(Offset, LeaderEpoch)>,
-    /// How far the requester has compacted (decision 0032); `None` below feature level 6.
+    /// How far the requester has compacted (decision 0032).
     pub(crate) compacted: Option<Compacted>,
 }
 

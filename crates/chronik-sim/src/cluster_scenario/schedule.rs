@@ -6,7 +6,7 @@
 //! ```
 //! Some operations stall by design until an operator acts. The schedule then follows the documentation's advice: it
 //! restarts a dead node that has the only complete replica, and cancels a drain if too few other nodes remain. Out of
-//! scope: running two versions of the program. A cluster at feature level 1 runs the same code as at any other level.
+//! scope: running two versions of the program. A cluster before its upgrade runs the same code as after it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,6 @@ use chronik_io::Rng;
 use chronik_types::{ChronikVersion, NodeId, PartitionId};
 
 use super::cluster_faults::{Fault, any, controller, draw_target};
-use super::disks::Damage;
 use super::{FOUNDERS, completion, redundancy};
 use crate::clients::{Clients, KEYED, RESTLESS, TOPIC};
 use crate::machine::{Entry, node_at};
@@ -146,7 +145,6 @@ impl Schedule {
         }
         let allowed = match fault {
             Some(Fault::Majority) => Allowed::Nothing,
-            Some(Fault::Damage { .. }) if !is_upgraded(world) => Allowed::Nothing,
             Some(Fault::Damage { .. } | Fault::Double { .. } | Fault::Loss { .. }) => {
                 Allowed::Moves
             }
@@ -172,11 +170,6 @@ impl Schedule {
                 && redundancy::may_impair(world, &self.operations, at)
         };
         match *fault {
-            // The repair of a segment needs feature level 2.
-            Fault::Damage {
-                damage: Damage::FlippedBytes,
-                ..
-            } if !is_upgraded(world) => false,
             Fault::Loss { at } | Fault::Damage { at, .. } => may_destroy(at),
             // If the node were removed meanwhile, the duplicate process would join in its place.
             Fault::Double { at, .. } => may_destroy(at) && !world.machines[at].may_be_removed,
@@ -350,9 +343,7 @@ impl Schedule {
         let operations = &self.operations;
         world.until("power cuts do not end", World::is_powered)?;
         world.until("operations get no response", |_| operations.have_ended())?;
-        if is_upgraded(world) {
-            self.require(world, Operation::Configure(RATE, "0"))?;
-        }
+        self.require(world, Operation::Configure(RATE, "0"))?;
         loop {
             let is_decided = |world: &World<'_>| {
                 completion::is_complete(world, operations) || remedy(world).is_some()

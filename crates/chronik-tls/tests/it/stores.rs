@@ -91,7 +91,7 @@ fn jks_stores_are_read_with_their_two_passwords() {
 }
 
 #[test]
-fn a_password_is_trimmed_and_otherwise_taken_literally() {
+fn a_password_loses_its_line_end_and_is_otherwise_taken_literally() {
     let mut settings = settings("chains/p521.jks", "", "");
     for (password, opens) in [
         (r"störe\secret", true),

@@ -89,7 +89,7 @@ fn add_stores(
                 .map(|_| path.display().to_string())
                 .map_err(|error| error.to_string())
         } else {
-            text_file::read_unnamed(&path, decode_secret).map(|text| text.trim().into())
+            text_file::read_unnamed(&path, decode_secret).map(|text| properties::parse_value(&text))
         };
         match value {
             Ok(value) => given.push((setting.to_owned(), value, Source::KafkaEnvironment)),

@@ -2,8 +2,7 @@
 //! weaknesses of its security configuration.
 //!
 //! Behaviour: a certificate is reported as a finding if it expires within the request's `expiry_warning_ms`, or
-//! with `use_default_warning` within the threshold of the cluster's status. A node that runs Chronik 0.1.0 does not
-//! know this request, and closes the connection.
+//! with `use_default_warning` within the threshold of the cluster's status.
 
 use std::ops::RangeInclusive;
 

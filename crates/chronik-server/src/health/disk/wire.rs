@@ -1,4 +1,4 @@
-//! The peer request for a node's disk latency. It is sent to every node that supports level 16 of `chronik.version`.
+//! The peer request for a node's disk latency.
 //!
 //! ```text
 //! request:  version u8

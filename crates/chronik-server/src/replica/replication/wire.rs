@@ -6,9 +6,9 @@
 //!   stream:   index u32, number u32, topic uuid, partition i32, leader epoch i32,
 //!             last fetched epoch option i32, offsets
 //!   offsets:  log start i64, log end i64, durable end option i64, high watermark i64
-//!   grant:    follower bytes u32, move bytes u32; absent below feature level 2
+//!   grant:    follower bytes u32, move bytes u32
 //!   report:   index u32, cleaned offset i64, rebuilding u8; the list is absent if it is empty and last
-//!   window:   received bytes u64, bytes u32; absent below feature level 24
+//!   window:   received bytes u64, bytes u32
 //! response: [part], the records of all parts in their order, [notice], [arrival]
 //!   part:     index u32, number u32, error i16, diverging option (epoch i32, end i64),
 //!             high watermark option i64, log start option i64, bytes of records u32
@@ -17,7 +17,7 @@
 //!   arrival:  position of its part u32, time i64, starts segment u8; the list is absent if it is empty
 //! ```
 //!
-//! The `report` and `notice` entries need feature level 6, and are sent only for logs that were compacted. The
+//! The `report` and `notice` entries are sent only for logs that were compacted. The
 //! `arrival` entries need level 28. A part without one has records that have just arrived.
 //!
 //! A partition keeps its index for the whole connection. The follower opens a stream at its log end offset, and the
