@@ -10,9 +10,7 @@ use std::sync::Arc;
 
 use chronik_controller::{Drain, MetadataDelta, MetadataImage, PartitionRegistration};
 use chronik_server::Replica;
-use chronik_types::{
-    ChronikVersion, Durability, LeaderEpoch, LogIndex, NodeId, Offset, PartitionId, TopicId,
-};
+use chronik_types::{Durability, LeaderEpoch, LogIndex, NodeId, Offset, PartitionId, TopicId};
 
 use crate::machine::{Machine, machine_index};
 use crate::recorder::Recorder;

@@ -114,7 +114,7 @@ impl TcpStream {
         let inner = FaultyReader {
             socket: inner,
             ends,
-            reset: ends.map(|(peer, _)| faults::on_reset(peer.ip())),
+            reset: ends.map(|(peer, _)| faults::on_reset(peer)),
             arrived: Bytes::new(),
             on_the_way: None,
         };

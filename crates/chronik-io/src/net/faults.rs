@@ -61,7 +61,7 @@ thread_local! {
     static NETWORK: RefCell<Option<Network>> = const { RefCell::new(None) };
     static HOSTS: RefCell<Vec<(Id, IpAddr)>> = const { RefCell::new(Vec::new()) };
     /// For each open connection, the peer's address and the sender that resets the connection.
-    static RESETS: RefCell<Vec<(IpAddr, oneshot::Sender<()>)>> = const { RefCell::new(Vec::new()) };
+    static RESETS: RefCell<Vec<(SocketAddr, oneshot::Sender<()>)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Replaces the faults of this thread's simulation. `rng` decides which packets are lost.
@@ -75,10 +75,12 @@ pub fn set(port: u16, rng: &Rng, faults: Faults) {
 }
 
 /// Resets the other hosts' connections with `host`, as its kernel does when its process is killed. The connections are
-/// reset in the order in which they were opened.
-pub fn reset_connections(host: IpAddr) {
+/// reset in the order in which they were opened. With a `port`, only the connections to that port are.
+pub fn reset_connections(host: IpAddr, port: Option<u16>) {
+    let is_reset =
+        |peer: &SocketAddr| peer.ip() == host && port.is_none_or(|port| port == peer.port());
     RESETS.with_borrow_mut(|resets| {
-        for (_, reset) in resets.extract_if(.., |(peer, _)| *peer == host) {
+        for (_, reset) in resets.extract_if(.., |(peer, _)| is_reset(peer)) {
             // The connection may be closed already.
             let _ = reset.send(());
         }
@@ -86,7 +88,7 @@ pub fn reset_connections(host: IpAddr) {
 }
 
 /// Registers a connection with `peer`. The receiver completes when [`reset_connections`] resets it.
-pub(super) fn on_reset(peer: IpAddr) -> oneshot::Receiver<()> {
+pub(super) fn on_reset(peer: SocketAddr) -> oneshot::Receiver<()> {
     let (sender, receiver) = oneshot::channel();
     RESETS.with_borrow_mut(|resets| {
         resets.retain(|(_, reset)| !reset.is_closed());

@@ -193,7 +193,9 @@ impl UnauthenticatedPeer {
             handshake.uuid(cluster);
             write_member(handshake, &member);
             handshake.node(NodeId::new(target_node));
-            handshake.uuid(self.rng.uuid());
+            // The nonce offers checksums, because a node refuses any other before it sends its proof.
+            handshake.u64(self.rng.next_u64());
+            handshake.bytes.extend(b"CRC2hint");
         })
     }
 

@@ -168,13 +168,11 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
         let time = run.nodes.elapsed() - began;
         if let Some((_, node)) = schedule.kill.take_if(|(at, _)| *at <= time) {
             run.nodes.kill(node);
-            // Without a reset, a client waits for its request timeout in whichever run has a request in flight.
-            if !schedule.is_kill_silent {
-                let world = &run.nodes.world;
-                faults::reset_connections(
-                    world.sim.lookup(world.machines[machine_index(node)].name),
-                );
-            }
+            // The clients' connections are always reset. Otherwise a client would wait for its request timeout in
+            // whichever run has a request in flight.
+            let world = &run.nodes.world;
+            let host = world.sim.lookup(world.machines[machine_index(node)].name);
+            faults::reset_connections(host, schedule.is_kill_silent.then_some(9092));
             killed = Some(node);
         }
         let image = run.image();

@@ -76,7 +76,7 @@ pub(super) struct Schedule {
     /// A fault that affects whichever node currently leads the first partition.
     load: Option<Kind>,
     pub(super) kill: Option<(Duration, NodeId)>,
-    /// Whether the killed node's connections fall silent, as when its machine is lost. Otherwise they are reset.
+    /// Whether the other nodes' connections to the killed one fall silent, as when its machine is lost.
     pub(super) is_kill_silent: bool,
     pub(super) expectations: Vec<Expectation>,
 }
