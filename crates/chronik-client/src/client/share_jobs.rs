@@ -1,5 +1,7 @@
 //! DescribeShareJobs and AlterShareJobs: a share group's jobs in one partition, as its leader has them.
 
+use std::collections::VecDeque;
+
 use chronik_protocol::generated::{
     AlterShareJobsRequest, DescribeShareJobsRequest, DescribeShareJobsResponse,
 };
@@ -86,8 +88,8 @@ impl Client {
         jobs: &[FailedRange],
     ) -> Result<i64, ClientError> {
         let mut changed = 0;
-        let mut chunks = jobs.chunks(RANGES_MAX).peekable();
-        while let Some(jobs) = chunks.next() {
+        let mut chunks: VecDeque<_> = jobs.chunks(RANGES_MAX).map(|jobs| (jobs, false)).collect();
+        while let Some((jobs, is_repeated)) = chunks.pop_front() {
             let request = AlterShareJobsRequest {
                 group_id: group.into(),
                 topic_name: partition.0.as_str().into(),
@@ -105,17 +107,14 @@ impl Client {
                 Ok(response.changed)
             });
             match Box::pin(altered).await {
-                // The leader has discarded these jobs, but cannot save that until more of them have made room. A later
-                // request saves both.
+                // While the memory is full, a discard is saved only once later ones have made enough room. So this one
+                // is sent again after them.
                 Err(error)
                     if action == JobAction::Discard
                         && error.code() == Some(ErrorCode::GroupMaxSizeReached)
-                        && chunks.peek().is_some() =>
+                        && !is_repeated =>
                 {
-                    changed += jobs
-                        .iter()
-                        .map(|(offsets, _)| offsets.end - offsets.start)
-                        .sum::<i64>();
+                    chunks.push_back((jobs, true))
                 }
                 altered => changed += altered?,
             }

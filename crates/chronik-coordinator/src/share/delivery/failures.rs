@@ -16,6 +16,9 @@ use crate::group::failed_jobs::FailedJobs;
 const RETRIES_MAX: i64 = 500;
 /// Changes to many failed jobs pause while this many pages are unsaved.
 const UNSAVED_PAGES_MAX: usize = 200;
+/// A discard has more room. If the coordinator lacks the memory for the unsaved pages, the discard must free as much in
+/// the same write.
+const UNSAVED_PAGES_OF_DISCARD_MAX: usize = 3 * UNSAVED_PAGES_MAX;
 
 /// A record that waits to be written to the dead-letter topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,7 +137,11 @@ impl Delivery {
     /// Applies an operator's change to the failed jobs at these offsets.
     /// Returns the offset up to which it is applied. If that is their first, the rest must wait for a save.
     pub fn change_failed(&mut self, offsets: Range<i64>, change: JobChange) -> i64 {
-        let room = UNSAVED_PAGES_MAX.saturating_sub(self.unsaved_pages.len());
+        let pages_max = match change {
+            JobChange::Discard => UNSAVED_PAGES_OF_DISCARD_MAX,
+            JobChange::Retry | JobChange::CancelRetry | JobChange::Restore(_) => UNSAVED_PAGES_MAX,
+        };
+        let room = pages_max.saturating_sub(self.unsaved_pages.len());
         let (pages, end) = match change {
             _ if room == 0 => return offsets.start,
             JobChange::Retry => self.failed.update(offsets, room, |failure| {

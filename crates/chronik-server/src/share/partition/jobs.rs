@@ -55,10 +55,13 @@ impl SharePartition {
             let done = self.change(shares, |delivery, _| {
                 let before = delivery.failed().counts();
                 let done = changes.iter_mut().position(|(offsets, change)| {
-                    while !offsets.is_empty() && delivery.has_room_for_changes() {
-                        offsets.start = delivery.change_failed(offsets.clone(), *change);
+                    while !offsets.is_empty() {
+                        let end = delivery.change_failed(offsets.clone(), *change);
+                        if std::mem::replace(&mut offsets.start, end) == end {
+                            return true;
+                        }
                     }
-                    !offsets.is_empty()
+                    false
                 });
                 changed += (delivery.failed().counts().failed - before.failed).abs();
                 done.unwrap_or(changes.len())
