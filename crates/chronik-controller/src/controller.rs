@@ -108,7 +108,6 @@ pub struct Controller {
     voters: BTreeSet<NodeId>,
     departed: BTreeSet<NodeId>,
     holdups: BTreeMap<NodeId, Holdups>,
-    busy: BTreeSet<NodeId>,
 }
 
 /// The outcome of one request.
@@ -129,7 +128,6 @@ impl Controller {
             voters: BTreeSet::new(),
             departed: BTreeSet::new(),
             holdups: BTreeMap::new(),
-            busy: BTreeSet::new(),
         }
     }
 
@@ -150,12 +148,6 @@ impl Controller {
     /// broker without an entry is assumed to slow down all leaders.
     pub fn set_holdups(&mut self, holdups: BTreeMap<NodeId, Holdups>) {
         self.holdups = holdups;
-    }
-
-    /// Sets the busy brokers, whose client traffic saturates their network link or disk, or could do so. An unhealthy
-    /// broker hands its leaderships to a busy broker only if no other replica can lead.
-    pub fn set_busy(&mut self, busy: BTreeSet<NodeId>) {
-        self.busy = busy;
     }
 
     /// Returns how many members must remain in an ISR led by `leader` for an unhealthy `broker` to leave it, or `None`

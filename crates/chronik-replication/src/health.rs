@@ -3,12 +3,11 @@
 //!
 //! ```text
 //! disk samples ─► DiskMonitor ─┐
-//! wait samples ─► WaitHistory ─┴► each node's report ─► verdict: the fewest nodes common to all stalls
-//!                                                    ─► Supervisor: which brokers are aside, and whether it has helped
+//! wait samples ─► WaitHistory ─┴► each node's report ─► Supervisor: which brokers are aside ─► holdups: which ISRs
 //! ```
 //! Upholds invariant I22. Out of scope: measuring, and what the controller does with a node that steps aside.
 
-mod backoff;
+mod cover;
 mod disk_monitor;
 mod history;
 mod holdups;
@@ -16,7 +15,6 @@ pub mod steering;
 mod supervisor;
 #[cfg(test)]
 mod tests;
-mod verdict;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,29 +34,6 @@ pub struct NodeHealth {
     pub peers: BTreeMap<NodeId, PeerWaits>,
     /// The current fault of the node's disk.
     pub disk_fault: Option<DiskFault>,
-    /// The rate at which the node sends to its clients.
-    pub client_bytes_per_second: u64,
-}
-
-impl NodeHealth {
-    /// Whether the node has waited noticeably in the last few seconds, for its own disk or for a peer that it
-    /// still reaches.
-    #[must_use]
-    pub fn is_waiting(&self) -> bool {
-        let reached = self.peers.values().filter(|peer| peer.failure.is_none());
-        reached
-            .flat_map(|peer| [peer.link, peer.commits])
-            .chain([self.own])
-            .any(|waits| waits.recent.mean_ms >= waits::WAITING_MS)
-    }
-
-    /// The peers whose links have delayed the node's probes noticeably in the last few seconds.
-    pub fn slow_links(&self) -> impl Iterator<Item = NodeId> {
-        let peers = self.peers.iter();
-        peers
-            .filter(|(_, waits)| waits.link.recent.mean_ms >= waits::WAITING_MS)
-            .map(|(peer, _)| *peer)
-    }
 }
 
 /// How long one node has waited for one peer.
@@ -71,13 +46,16 @@ pub struct PeerWaits {
     pub is_dormant: bool,
     /// The waits for a probe to succeed.
     pub link: Waits,
-    /// The node's waits, as a leader, for the peer to replicate.
-    pub commits: Waits,
 }
 
 impl PeerWaits {
     const fn has_failed(self) -> bool {
         self.failure.is_some() && !self.is_dormant
+    }
+
+    /// Whether the link has failed, or fails again and again.
+    const fn is_faulty(self) -> bool {
+        self.has_failed() || self.link.minute.is_stalled
     }
 }
 
@@ -135,44 +113,33 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Returns this view without the brokers that are fenced and that no node can reach. Such brokers delay no commit,
-    /// so they do not count against the limit that only a minority of brokers may step aside.
-    fn without_dead_brokers(&self) -> Self {
-        let mut running = self.clone();
-        running.brokers.retain(|node, broker| {
-            let has_failed = |report: &NodeHealth| {
-                report
-                    .peers
-                    .get(node)
-                    .is_some_and(|waits| waits.failure.is_some() || waits.link.recent.mean_ms > 0)
-            };
-            // The broker's own last report may still be here.
-            let mut others = self.reports.iter().filter(|(from, _)| *from != node);
-            broker.is_active || !others.all(|(_, report)| has_failed(report))
-        });
-        running
-    }
-
     /// How many brokers may be aside at a time.
     fn minority(&self) -> usize {
         self.brokers.len().saturating_sub(1) / 2
     }
 
-    /// Whether a node sends its clients enough data to saturate a slow link, and more than twice as much as any other
-    /// node.
-    fn is_busiest(&self, node: NodeId) -> bool {
-        // 6 Mbit/s.
-        const CLIENT_LOAD_MIN: u64 = 750_000;
-        let own = self
-            .reports
+    fn is_active(&self, node: NodeId) -> bool {
+        self.brokers
             .get(&node)
-            .map_or(0, |report| report.client_bytes_per_second);
-        let mut others = self.reports.iter().filter(|(other, _)| **other != node);
-        own >= CLIENT_LOAD_MIN && others.all(|(_, other)| other.client_bytes_per_second < own / 2)
+            .is_some_and(|broker| broker.is_active)
     }
 
-    fn disk_fault(&self, node: NodeId) -> Option<DiskFault> {
-        self.reports.get(&node)?.disk_fault
+    fn active_peers(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        self.brokers
+            .keys()
+            .copied()
+            .filter(move |peer| *peer != node && self.is_active(*peer))
+    }
+
+    /// The links between registered brokers that have any waits.
+    fn links(&self) -> impl Iterator<Item = (cover::Link, PeerWaits)> {
+        let links = self.reports.iter().flat_map(|(from, report)| {
+            report
+                .peers
+                .iter()
+                .map(|(to, waits)| ([*from, *to], *waits))
+        });
+        links.filter(|(ends, _)| ends.iter().all(|end| self.brokers.contains_key(end)))
     }
 
     fn waits(&self, from: NodeId, to: NodeId) -> PeerWaits {
@@ -191,13 +158,6 @@ pub struct Assessment {
     pub aside: BTreeMap<NodeId, Aside>,
     /// For each broker that should be aside, the leaders whose commits it delays.
     pub holdups: BTreeMap<NodeId, Holdups>,
-    /// The brokers that stall because of their clients' load. They keep their leaderships.
-    pub overloaded: BTreeSet<NodeId>,
-    /// The brokers whose clients fill their link or disk, or could do so. They should get no further leaderships.
-    pub busy: BTreeSet<NodeId>,
-    /// The brokers that get their leaderships back immediately. Stepping aside did not help: the stall moved to the new
-    /// leaders.
-    pub restored: BTreeSet<NodeId>,
     /// The disk faults that the nodes report, whether or not they have stepped aside for them.
     pub disk_faults: BTreeMap<NodeId, DiskFault>,
     /// The failed links, keyed by source and destination node.

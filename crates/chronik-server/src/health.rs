@@ -37,7 +37,6 @@ use self::commits::Commits;
 use self::disk::DiskHealth;
 use self::monitor::Monitor;
 use self::probes::Probes;
-pub(crate) use self::remedy::elect_preferred_leaders;
 use self::wire::Report;
 use crate::broker::Broker;
 use crate::replica::replication::TopicIdPartition;
@@ -167,24 +166,17 @@ impl ClusterHealth {
             let image = Arc::clone(&images.borrow());
             probes.follow(self, &image);
             let now = clock.now();
-            let best_throughput = self.monitor.lock().best_throughput(now);
-            let commits = self
-                .commits
-                .lock()
-                .sample(node, &image, best_throughput, now);
-            remedy::wait_for_restored(node, &image, self.commits.lock().uncommitted.keys());
+            let commits = self.commits.lock().sample(node, now);
             let sample = monitor::Sample {
                 now,
                 late: now.since(due),
                 session,
                 quorum: raft.metrics(),
                 commits,
-                prompt_throughput: self.commits.lock().prompt_throughput(),
+
                 disk_fault: self.disk.fault(),
             };
             let outcome = self.monitor.lock().record(node, &image, &sample);
-            *node.replicas.replication().slow_links.write() =
-                self.monitor.lock().report.health.slow_links().collect();
             node.assessment.send_if_modified(|assessment| {
                 *assessment = outcome.assessment;
                 // Subscribers are not woken while the cluster is healthy.

@@ -91,7 +91,7 @@ impl Scenario {
             Self::Slips => crate::slips::run(seed, level),
             Self::Undo => crate::undo::run(seed, level),
             Self::Liveness => liveness::run(seed, level),
-            Self::Comparison => liveness::comparison::run(seed, level),
+            Self::Comparison => liveness::comparison::run(seed, level).report,
             Self::Flapping => liveness::flapping(seed, level),
             Self::IntermittentLoss => liveness::intermittent_loss(seed, level),
         }

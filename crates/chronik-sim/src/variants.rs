@@ -117,7 +117,6 @@ pub const CASES: &[Case] = &[
     case("controller-trusts-itself", BrokenVariant::ControllerTrustsItself, Scenario::Liveness, 100),
     case("small-probes", BrokenVariant::SmallProbes, Scenario::Liveness, 100),
     case("probes-never-reconnect", BrokenVariant::ProbesNeverReconnect, Scenario::Liveness, 100),
-    case("commit-waits-ignored", BrokenVariant::CommitWaitsIgnored, Scenario::Liveness, 100),
     case("intermittent-stalls-ignored", BrokenVariant::IntermittentStallsIgnored, Scenario::Liveness, 100),
     case("sick-controller-stays", BrokenVariant::SickControllerStays, Scenario::Liveness, 100),
     case("no-probation", BrokenVariant::NoProbation, Scenario::Liveness, 100),
@@ -128,19 +127,15 @@ pub const CASES: &[Case] = &[
     case("dead-brokers-leave-in-turn", BrokenVariant::DeadBrokersLeaveInTurn, Scenario::Mistakes, 200),
     case("votes-time-out-early", BrokenVariant::VotesTimeOutEarly, Scenario::Comparison, 60),
     case("minority-keeps-its-leader", BrokenVariant::MinorityKeepsItsLeader, Scenario::Comparison, 60),
-    case("moves-never-undone", BrokenVariant::MovesNeverUndone, Scenario::Comparison, 60),
-    case("restored-leader-not-awaited", BrokenVariant::RestoredLeaderNotAwaited, Scenario::Comparison, 60),
-    case("consumer-load-ignored", BrokenVariant::ConsumerLoadIgnored, Scenario::Comparison, 60),
+    case("slow-moves-unlimited", BrokenVariant::SlowMovesUnlimited, Scenario::Comparison, 60),
     case("slow-disk-keeps-its-place", BrokenVariant::SlowDiskKeepsItsPlace, Scenario::Comparison, 60),
     case("leaves-every-isr", BrokenVariant::LeavesEveryIsr, Scenario::Comparison, 60),
     case("slow-node-leaves-one-copy", BrokenVariant::SlowNodeLeavesOneCopy, Scenario::Comparison, 60),
-    case("stays-aside-among-equals", BrokenVariant::StaysAsideAmongEquals, Scenario::Comparison, 60),
     case("moves-for-blocked-dials", BrokenVariant::MovesForBlockedDials, Scenario::Comparison, 60),
     case("good-leader-displaced", BrokenVariant::GoodLeaderDisplaced, Scenario::Comparison, 60),
     case("successor-cannot-connect", BrokenVariant::SuccessorCannotConnect, Scenario::Comparison, 60),
     case("unreachable-leader-stays", BrokenVariant::UnreachableLeaderStays, Scenario::Comparison, 60),
     case("brief-failure-leaves-one-copy", BrokenVariant::BriefFailureLeavesOneCopy, Scenario::Comparison, 60),
-    case("backlog-fills-slow-link", BrokenVariant::BacklogFillsSlowLink, Scenario::Comparison, 60),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -70,7 +70,7 @@ pub enum AsideCause {
     FailedLinks = 1,
     /// The node's own disk or process stalls.
     Stalls = 2,
-    /// Slow replication to or from this node delays commits.
+    /// Slow replication to or from this node delays commits. Only the metadata of release 0.7.0 and earlier has this.
     SlowReplication = 3,
     /// The node is fenced repeatedly.
     Flapping = 4,

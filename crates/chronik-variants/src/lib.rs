@@ -179,8 +179,6 @@ pub enum BrokenVariant {
     SmallProbes,
     /// Probes never try a new connection while the old one works.
     ProbesNeverReconnect,
-    /// Slow commits never make a node step aside (hand over its leaderships).
-    CommitWaitsIgnored,
     /// Intermittent stalls never make a node step aside (hand over its leaderships).
     IntermittentStallsIgnored,
     /// A faulty controller keeps the controller role instead of handing it over to another voter.
@@ -202,21 +200,15 @@ pub enum BrokenVariant {
     VotesTimeOutEarly,
     /// A Raft leader without a majority keeps sending heartbeats.
     MinorityKeepsItsLeader,
-    /// If a stall follows the moved leaderships to another node, the move is not undone, and that node steps aside too.
-    MovesNeverUndone,
-    /// The node that serves the most consumers steps aside when their traffic saturates its network link.
-    ConsumerLoadIgnored,
+    /// If slowness follows the moved leaderships to another node, that node steps aside too, without a limit.
+    SlowMovesUnlimited,
     /// A node that has stepped aside for a slow disk stays aside, and so prevents a node with a worse fault from
     /// stepping aside. Only a minority of the nodes may step aside at a time.
     SlowDiskKeepsItsPlace,
-    /// When a move is undone, the new leader's commits do not wait for the old leader to catch up.
-    RestoredLeaderNotAwaited,
     /// A node that steps aside because of one faulty link leaves all ISRs.
     LeavesEveryIsr,
     /// A node that is merely slow leaves an ISR of two members, so that only one replica remains in sync.
     SlowNodeLeavesOneCopy,
-    /// A node that has stepped aside for slowness stays aside even if all nodes are slow.
-    StaysAsideAmongEquals,
     /// A node steps aside when new connections fail, although its existing connections still carry all traffic.
     MovesForBlockedDials,
     /// Any change of a partition takes the leadership from a node that has stepped aside, even if that node leads well.
@@ -227,8 +219,6 @@ pub enum BrokenVariant {
     SuccessorCannotConnect,
     /// A follower leaves an ISR of two members as soon as its link fails.
     BriefFailureLeavesOneCopy,
-    /// On a slow link, records that no write waits for are queued in front of those that writes wait for.
-    BacklogFillsSlowLink,
 }
 
 #[cfg(not(feature = "sim"))]

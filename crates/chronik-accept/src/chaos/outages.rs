@@ -46,9 +46,9 @@ pub(super) enum Outage {
     Isolated,
     /// Like `isolated`, but the consumers also fetch from empty partitions on the other nodes
     IsolatedBesideIdle,
-    /// One link loses 20 % of its packets
+    /// One link loses 20 % of its packets, and the operator follows the advice of the status
     Loss,
-    /// One link is limited to 1 Mbit/s
+    /// One link is limited to 1 Mbit/s, and the operator follows the advice of the status
     SlowLink,
     /// The node's disk stalls for 3 s out of every 8
     DiskStalls,
@@ -113,7 +113,6 @@ impl Outage {
             Self::SlowDns => "(lookup)",
             Self::PortRefused => "(refused)",
             Self::LargePackets | Self::ControllerLargePackets => "(large_packets)",
-            Self::Loss | Self::SlowLink => "the link from",
             Self::DiskStalls => " disk ",
             Self::LastSurvivor => "no active controller",
             _ => "",
@@ -311,8 +310,13 @@ impl<'a> Testbed<'a> {
             written,
         )?;
         traffic.warm_up(WAIT_LIMIT)?;
-        let began = Instant::now();
+        let mut began = Instant::now();
         self.inject(outage, [faulty, peer, third])?;
+        let is_slow_link = matches!(outage, Outage::Loss | Outage::SlowLink);
+        if is_slow_link {
+            self.avoid_link([faulty, peer, third], &mut traffic)?;
+            began = Instant::now();
+        }
         if outage == Outage::LastSurvivor {
             return self.read_from_survivor(faulty, traffic.sent());
         }
@@ -344,7 +348,7 @@ impl<'a> Testbed<'a> {
                 .all(|until| *until <= began + outage.bound()),
             summary.clone(),
         )?;
-        let is_one_link = matches!(outage, Outage::LinkCut | Outage::Loss | Outage::SlowLink);
+        let is_one_link = is_slow_link || outage == Outage::LinkCut;
         let blames = |node: usize| findings.contains(&format!("\"node {node} "));
         require(
             findings.contains(outage.expected_finding())
@@ -356,6 +360,29 @@ impl<'a> Testbed<'a> {
         self.network().repair()?;
         self.controller()?;
         Ok(summary)
+    }
+
+    /// Waits until the status names a slow link, and runs the commands that it advises.
+    fn avoid_link(
+        &self,
+        [one, other, third]: [usize; 3],
+        traffic: &mut Traffic,
+    ) -> Result<(), Failure> {
+        let deadline = Instant::now() + WAIT_LIMIT;
+        let [low, high] = [one.min(other), one.max(other)];
+        let advice =
+            format!("`chronik cluster maintenance NODE on` for the nodes {low} and {high}");
+        while !self.status(third)?.to_string().contains(&advice) {
+            require(
+                Instant::now() < deadline,
+                format!("the status never advised {advice}"),
+            )?;
+            traffic.run_for(Duration::from_secs(1))?;
+        }
+        [one, other].iter().try_for_each(|node| {
+            self.command(third, &format!("cluster maintenance {node} on"))
+                .map(drop)
+        })
     }
 
     fn inject(&mut self, outage: Outage, [faulty, peer, third]: [usize; 3]) -> Result<(), Failure> {

@@ -353,7 +353,6 @@ fn update_health(
     // Check the partitions even if the status is unchanged. Their changes may not have fit into one log entry, in which
     // case this request is decided again for the rest.
     let is_active = |node| image.is_active(node);
-    let in_maintenance: Vec<_> = image.brokers_in_maintenance().collect();
     for topic in image.topics() {
         let mut rules = election(image, &topic.name, &is_active, None);
         // Put this broker's new status into the election rules, because the image does not have it yet.
@@ -370,13 +369,6 @@ fn update_health(
             }
             let mut isr = state.isr.clone();
             isr.retain(|member| *member != node);
-            // When this faulty broker hands over a leadership, rank busy brokers as low as brokers in maintenance. This
-            // applies only to partitions that this broker leads, so that busy brokers keep their own leaderships.
-            let busy = controller
-                .busy
-                .iter()
-                .filter(|_| state.leader == Some(node) && broker.has_fault());
-            rules.maintenance = in_maintenance.iter().chain(busy).copied().collect();
             let handed_over = rules.change(state, &state.isr);
             let leader = handed_over.as_ref().unwrap_or(state).leader;
             let min_isr = image.min_isr(&topic.name, state);

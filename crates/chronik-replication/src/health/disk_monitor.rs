@@ -22,7 +22,8 @@ const HARMLESS: DiskLatency = DiskLatency {
 };
 /// The highest latency that is attributed to replicating a backlog instead of to a fault.
 const CATCH_UP_MAX: Duration = Duration::from_millis(1800);
-const FACTOR: u32 = 8;
+/// How many times slower than its peers a disk must be.
+pub(super) const FACTOR: u32 = 8;
 /// A fault persists for this long after it was last observed, so that its report reaches the controller.
 const LINGER: Duration = Duration::from_secs(3);
 
@@ -107,12 +108,7 @@ impl DiskMonitor {
         {
             return None;
         }
-        // Compare with the slowest peer, because all replicas of a busy topic slow down together, which is not a fault.
-        // With four or more peers, use the second slowest, because the slowest may be faulty too.
-        let peer = ranked(
-            peers.iter(),
-            peers.len() - 1 - usize::from(peers.len() >= 4),
-        );
+        let peer = ranked(peers.iter(), slowest_peer_rank(peers.len()));
         let is_slow = |of: fn(DiskLatency) -> Duration| {
             of(own).saturating_mul(margin) >= of(HARMLESS).max(of(peer).saturating_mul(FACTOR))
         };
@@ -121,6 +117,13 @@ impl DiskMonitor {
         }
         is_slow(|latency| latency.read).then_some(DiskFault::SlowReads)
     }
+}
+
+/// The rank, in ascending order, of the peer with which a disk is compared. That is the slowest, because all replicas
+/// of a busy topic slow down together, which is not a fault. With four or more peers it is the second slowest, because
+/// the slowest may be faulty too.
+pub(super) fn slowest_peer_rank(peers: usize) -> usize {
+    peers.saturating_sub(1) - usize::from(peers >= 4)
 }
 
 /// Returns the sync latency and the read latency at index `rank` in ascending order.

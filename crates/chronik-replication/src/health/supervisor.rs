@@ -1,58 +1,47 @@
-//! Decides from the verdicts which brokers step aside (give up their leaderships). If moving a broker's leaderships has
-//! not helped, the move is undone.
+//! Decides which brokers step aside (give up their leaderships).
 //!
-//! Only a minority of the brokers may be aside. The worst faults have priority, regardless of which came first: the
-//! brokers that the verdict blames, then brokers with slow disks, and then brokers on probation. Every node runs a
-//! supervisor and feeds it the metadata, so that a new controller already knows the brokers' histories.
+//! Only a minority of the brokers may be aside, and the worst faults get those places. Every node runs a supervisor and
+//! feeds it the metadata, so that a new controller already knows the brokers' histories.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_types::{AsideCause, CollectBTree, Holdups, Instant, NodeId};
+use chronik_types::{AsideCause, CollectBTree, DiskFault, Instant, NodeId};
 use chronik_variants::BrokenVariant;
 
-use super::history::{History, SETTLING, Trial, is_recent};
-use super::verdict::{Severity, Verdict};
-use super::waits::{LONG_WAIT_MS, WAITING_MS};
-use super::{Aside, Assessment, BrokerState, ClusterView, holdups};
+use super::disk_monitor::{FACTOR, slowest_peer_rank};
+use super::history::{History, is_recent};
+use super::waits::WAITING_MS;
+use super::{Aside, Assessment, BrokerState, ClusterView, PeerWaits, cover, holdups};
 
-/// A link counts as narrow (low in bandwidth) if transferring a probe's payload takes at least this long. That happens
-/// below 3 Mbit/s, or with packet loss.
-const NARROW_MS: u16 = 25;
-/// The longest time that a broker is denied leaderships because of a narrow link. The time is limited because the
-/// traffic may have changed so that the link is now sufficient.
-const NARROW_SPAN: Duration = Duration::from_secs(3600);
-/// The time allowed for leaderships to return after a move was undone. No other move is made meanwhile.
-const UNDO_SPAN: Duration = Duration::from_secs(30);
-/// How long a broker keeps counting as overloaded, so that the finding does not flap.
-const OVERLOADED_SPAN: Duration = Duration::from_secs(10);
+/// The span in which only one broker may step aside for slowness, or two in a cluster of five or more.
+const SLOW_MOVE_SPAN: Duration = Duration::from_secs(600);
+
+/// How bad a fault is, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Severity {
+    /// The broker has no fault now, and is still aside for an earlier one.
+    Past,
+    /// A disk is slow or stalls, or a link fails at times. Load can cause each of these.
+    Slow,
+    /// ISRs that depended on a flapping broker would shrink at each fencing.
+    Flapping,
+    /// A link or a disk does not work at all.
+    Failed,
+}
+
+/// A broker that should be aside if there is a place for it.
+struct Candidate {
+    node: NodeId,
+    aside: Aside,
+    severity: Severity,
+}
 
 /// The history of all brokers.
 #[derive(Debug, Default)]
 pub struct Supervisor {
     brokers: BTreeMap<NodeId, History>,
-    without_controller_at: Option<Instant>,
-}
-
-/// A broker that has a fault now.
-struct Candidate {
-    node: NodeId,
-    aside: Aside,
-    severity: Severity,
-    /// Whether the verdict blames this broker, and not just one of its links.
-    is_culprit: bool,
-}
-
-impl Candidate {
-    /// The minimum time needed to detect the candidate's fault. A leadership move that happened less than this long ago
-    /// cannot have caused the fault.
-    fn min_detection_time(&self) -> Duration {
-        Duration::from_secs(if self.severity == Severity::Intermittent {
-            15
-        } else {
-            3
-        })
-    }
 }
 
 impl Supervisor {
@@ -68,126 +57,74 @@ impl Supervisor {
     /// Called after each sample.
     pub fn update(&mut self, now: Instant, cluster: &ClusterView) -> Assessment {
         self.follow(now, &cluster.brokers);
-        if cluster.controller.is_none() {
-            self.without_controller_at = Some(now);
+        let mut candidates = self.candidates(now, cluster);
+        candidates.retain(|_| cluster.may_step_aside);
+        let aside = self.fill_minority(now, cluster, candidates);
+        let holdups = aside
+            .iter()
+            .map(|(node, aside)| (*node, holdups::of(cluster, *node, *aside)));
+        let disk_faults = cluster
+            .reports
+            .iter()
+            .filter_map(|(node, report)| Some((*node, report.disk_fault?)));
+        let failed_links = cluster
+            .links()
+            .filter_map(|([from, to], waits)| Some(((from, to), waits.failure?)));
+        Assessment {
+            holdups: holdups.collect_btree(),
+            disk_faults: disk_faults.collect_btree(),
+            failed_links: failed_links.collect_btree(),
+            partly_reachable: partly_reachable(cluster),
+            cannot_connect: cannot_connect(cluster, &aside),
+            aside,
         }
-        let running = self.running_brokers(now, cluster);
-        let mut verdict = Verdict::of(&running);
-        // Ignore stalls that involve a broker whose state has just changed. Otherwise the first node to notice its
-        // absence, or the last to notice its return, would be blamed.
-        let is_settled = |node: &NodeId| now.since(self.brokers[node].changed_at) >= SETTLING;
-        verdict
-            .stalls
-            .retain(|(ends, _)| ends.iter().all(is_settled));
-        let mut candidates = self.candidates(now, &running, &verdict);
-        self.remove_overloaded(now, &running, &mut candidates);
-
-        let mut assessment = self.findings(now, cluster, &running);
-        if cluster.may_step_aside {
-            assessment.aside = self.fill_minority(now, cluster, &candidates);
-        }
-        assessment.cannot_connect = cannot_connect(cluster, &assessment.aside);
-        for (node, history) in &mut self.brokers {
-            let Some(aside) = assessment.aside.get(node) else {
-                history.held_up = Holdups::default();
-                continue;
-            };
-            holdups::update(&running, *node, *aside, &mut history.held_up);
-            assessment.holdups.insert(*node, history.held_up.clone());
-        }
-        assessment
     }
 
-    /// Returns the brokers whose recent stalls were caused by their load, and the broker that sends by far the most
-    /// data to clients.
-    fn busy(&self, now: Instant, cluster: &ClusterView) -> BTreeSet<NodeId> {
-        let busy = self.brokers.iter().filter(|(node, history)| {
-            !history.state.aside.is_some()
-                && (history.is_held(now)
-                    || is_recent(history.overloaded_at, now, UNDO_SPAN)
-                    || cluster.is_busiest(**node))
-        });
-        busy.map(|(node, _)| *node).collect_btree()
+    /// Returns the brokers that are common to all failed links, and those that are common to all faulty links.
+    ///
+    /// A link counts only if both its ends are settled. Otherwise the first node to notice a broker's absence, or the
+    /// last to notice its return, would be blamed.
+    fn link_culprits(&self, now: Instant, cluster: &ClusterView) -> [Vec<NodeId>; 2] {
+        let is_settled = |node: &NodeId| self.brokers[node].is_settled(now);
+
+        [PeerWaits::has_failed, PeerWaits::is_faulty].map(|counts| {
+            let links = cluster
+                .links()
+                .filter(|(ends, waits)| counts(*waits) && ends.iter().all(is_settled));
+            let links: Vec<_> = links.map(|(ends, _)| ends).collect();
+            cover::find(cluster, &links).unwrap_or_default()
+        })
     }
 
-    /// Returns the cluster view from which the verdict is computed. A broker that was unfenced only a moment ago still
-    /// counts as inactive, because it does not lead any partitions yet.
-    fn running_brokers(&mut self, now: Instant, cluster: &ClusterView) -> ClusterView {
-        let mut running = cluster.without_dead_brokers();
-        for (node, history) in &mut self.brokers {
-            let is_aside = history.state.aside.is_some();
-            history.narrow_since.take_if(|since| {
-                !is_aside && (now.since(*since) >= NARROW_SPAN || !has_narrow_link(&running, *node))
-            });
-            match running.brokers.get_mut(node) {
-                Some(broker) => {
-                    broker.is_active &= !is_recent(history.inactive_at, now, SETTLING * 2)
-                }
-                None => {
-                    history.changed_at = now;
-                    history.absent_at = now;
-                }
-            }
-        }
-        // Ignore short failures on the links of busy brokers. A saturated link also loses probes, and moving its load
-        // to another broker would slow down other partitions.
-        let busy = self.busy(now, cluster);
-        for (from, report) in &mut running.reports {
-            let links = report
-                .peers
-                .iter_mut()
-                .filter(|(to, _)| busy.contains(from) || busy.contains(to));
-            for (_, waits) in links {
-                waits
-                    .failure
-                    .take_if(|_| waits.link.recent.mean_ms < LONG_WAIT_MS);
-            }
-        }
-        running
-    }
-
-    /// Returns the brokers that have a fault now, worst first.
-    fn candidates(
-        &mut self,
-        now: Instant,
-        running: &ClusterView,
-        verdict: &Verdict,
-    ) -> Vec<Candidate> {
+    /// Returns the brokers that have a fault or are on probation.
+    fn candidates(&mut self, now: Instant, cluster: &ClusterView) -> Vec<Candidate> {
+        let [with_failed_links, with_faulty_links] = self.link_culprits(now, cluster);
         let mut candidates = Vec::new();
         for (&node, history) in &mut self.brokers {
-            let known = history.state.aside;
-            let disk_fault = running.disk_fault(node);
-            let culprit = verdict.culprits.get(&node);
-            let of_disk = disk_fault.map(|fault| {
-                if fault.is_slowness() {
-                    Severity::SlowDisk
-                } else {
-                    Severity::Failed
-                }
-            });
-            let of_links = culprit
-                .map(|culprit| culprit.severity)
-                .or_else(|| verdict.unresolved.get(&node).copied());
-            let Some(severity) = of_links.max(of_disk) else {
-                continue;
+            let disk_fault = cluster
+                .reports
+                .get(&node)
+                .and_then(|report| report.disk_fault);
+            let fault = if with_failed_links.contains(&node) {
+                Some((Severity::Failed, AsideCause::FailedLinks))
+            } else if history.is_flapping(now) {
+                Some((Severity::Flapping, AsideCause::Flapping))
+            } else if disk_fault.is_some() {
+                // A faulty disk explains any slowness.
+                None
+            } else if history.is_settled(now) && has_stalls(cluster, node) {
+                Some((Severity::Slow, AsideCause::Stalls))
+            } else {
+                with_faulty_links
+                    .contains(&node)
+                    .then_some((Severity::Slow, AsideCause::FailedLinks))
             };
-            history.suspect(now, severity == Severity::Failed);
-            let is_settled = !is_recent(
-                history.inactive_at.max(self.without_controller_at),
-                now,
-                SETTLING,
-            ) && verdict.stalls.iter().any(|(ends, _)| ends.contains(&node));
-            // If the disk is faulty, record another cause only for failed links, because a faulty disk explains every
-            // other symptom.
-            let new_cause = culprit
-                .filter(|culprit| disk_fault.is_none() || culprit.severity == Severity::Failed)
-                .filter(|_| is_settled || known.is_some())
-                .map(|culprit| culprit.cause);
-            let cause = match (known.cause, new_cause) {
-                // Replace the cause only with a more specific one, so that it does not change with each sample.
-                (Some(known), Some(new)) => Some(known.min(new)),
-                (known, new) => known.or(new),
-            };
+            let (severity, cause) = fault.unzip();
+            let severity = severity.max(disk_fault.map(severity_of_disk));
+            history.observe(now, severity.is_some());
+            let known = history.remaining_cause(now).unwrap_or_default();
+            // A cause is replaced only by a more specific one, so that the metadata does not change with each sample.
+            let cause = known.cause.into_iter().chain(cause).min();
             let aside = Aside {
                 cause,
                 disk_fault: disk_fault.or_else(|| known.disk_fault.filter(|_| cause.is_none())),
@@ -196,186 +133,69 @@ impl Supervisor {
                 candidates.push(Candidate {
                     node,
                     aside,
-                    severity,
-                    is_culprit: culprit.is_some(),
+                    severity: severity.unwrap_or(Severity::Past),
                 });
             }
         }
-        candidates.sort_by_key(|candidate| {
-            let is_aside = self.brokers[&candidate.node].state.aside.is_some();
-            let keeps_place = is_aside
-                && candidate.aside.disk_fault.is_some()
-                && BrokenVariant::SlowDiskKeepsItsPlace.is_active();
-            (
-                !keeps_place,
-                !candidate.is_culprit,
-                std::cmp::Reverse(candidate.severity),
-                !is_aside,
-            )
-        });
         candidates
     }
 
-    /// Removes the candidates for which moving leaderships would not help, mainly those whose stall is caused by their
-    /// load.
-    fn remove_overloaded(
+    /// Gives the minority's places to the candidates with the worst faults.
+    fn fill_minority(
         &mut self,
         now: Instant,
-        running: &ClusterView,
-        candidates: &mut Vec<Candidate>,
-    ) {
-        candidates.retain(|candidate| {
-            if candidate.severity == Severity::Failed {
-                return true;
-            }
-            let history = &self.brokers[&candidate.node];
-            let is_new = !history.state.aside.is_some();
-            let is_load = history.is_held(now)
-                || (is_new
-                    && !history.is_long_overloaded(now)
-                    && serves_most_clients(running, candidate));
-            if let Some(history) = self.brokers.get_mut(&candidate.node).filter(|_| is_load) {
-                history.note_overload(now);
-            }
-            let must_stay = is_load
-                || (is_new
-                    && (cannot_dial(running, candidate.node)
-                        || self.evaluate_earlier_moves(now, candidate)));
-            !must_stay
-        });
-    }
-
-    /// Undoes earlier moves that have only shifted the stall to the candidate. Returns whether the candidate must wait,
-    /// because a move is still being evaluated or undone.
-    fn evaluate_earlier_moves(&mut self, now: Instant, candidate: &Candidate) -> bool {
-        let mut must_wait = false;
-        for history in self
-            .brokers
-            .values_mut()
-            .filter(|_| !BrokenVariant::MovesNeverUndone.is_active())
-        {
-            match history.trial(now, candidate.min_detection_time()) {
-                Some(Trial::Pending) => must_wait = true,
-                Some(Trial::FaultHasEnded) => history.undo(now),
-                None => {}
-            }
-            if is_recent(history.undone_at, now, UNDO_SPAN) {
-                must_wait = true;
-            } else if is_recent(history.undone_at, now, UNDO_SPAN + SETTLING) {
-                history.release();
-            }
-        }
-        must_wait
-    }
-
-    fn fill_minority(
-        &self,
-        now: Instant,
         cluster: &ClusterView,
-        candidates: &[Candidate],
+        mut candidates: Vec<Candidate>,
     ) -> BTreeMap<NodeId, Aside> {
-        let mut others: Vec<_> = self.brokers.iter().collect();
-        others
-            .sort_by_key(|(_, history)| (!history.state.aside.is_some(), !history.state.is_active));
-        let remaining = others
-            .into_iter()
-            .map(|(node, history)| (*node, history.remaining_cause(now)));
-        let has_failed =
-            |candidate: &&Candidate| candidate.is_culprit && candidate.severity == Severity::Failed;
-        let (failed, slow) = candidates.split_at(candidates.iter().take_while(has_failed).count());
-        let entry = |candidate: &Candidate| (candidate.node, candidate.aside);
-        // A flapping broker ranks above a slow one. Otherwise the ISRs would depend on it, and shrink at each fencing.
-        let flapping = self
-            .brokers
-            .iter()
-            .filter(|(_, history)| history.is_flapping(now));
-        let flapping = flapping.map(|(node, history)| (*node, history.remaining_cause(now)));
-        let faulty = failed
-            .iter()
-            .map(entry)
-            .chain(flapping)
-            .chain(slow.iter().map(entry));
-        let mut chosen = BTreeMap::new();
-        // In a cluster of two, a minority is zero nodes. As an exception, one node may still step aside for a slow
-        // disk.
+        let is_aside = |candidate: &Candidate| cluster.brokers[&candidate.node].aside.is_some();
+        candidates.sort_by_key(|candidate| {
+            let keeps_place =
+                is_aside(candidate) && BrokenVariant::SlowDiskKeepsItsPlace.is_active();
+            Reverse((keeps_place, candidate.severity, is_aside(candidate)))
+        });
+        // In a cluster of two, a minority is zero nodes. As an exception, one node may step aside for its disk.
         let is_pair = cluster.brokers.len() == 2;
-        let mut slots = cluster.minority() + usize::from(is_pair);
-        for (node, aside) in faulty
-            .chain(remaining)
-            .filter(|(_, aside)| !is_pair || aside.disk_fault.is_some())
-        {
-            if aside.is_some()
-                && !chosen.contains_key(&node)
-                && (slots > 0 || !aside.counts_toward_minority())
-            {
-                slots -= usize::from(aside.counts_toward_minority());
-                chosen.insert(node, aside);
+        candidates.retain(|candidate| !is_pair || candidate.aside.disk_fault.is_some());
+        let places = cluster.minority() + usize::from(is_pair);
+        let mut taken = 0;
+        let mut chosen = BTreeMap::new();
+        for candidate in candidates {
+            if candidate.aside.counts_toward_minority() {
+                let is_slow_move = candidate.severity == Severity::Slow && !is_aside(&candidate);
+                if taken == places
+                    || (is_slow_move && !self.take_slow_move(now, candidate.node, places))
+                {
+                    continue;
+                }
+                taken += 1;
             }
+            chosen.insert(candidate.node, candidate.aside);
         }
         assert!(
-            chosen
-                .values()
-                .filter(|aside| aside.counts_toward_minority())
-                .count()
-                <= cluster.minority().max(1),
+            taken <= cluster.minority().max(1),
             "I22: more than a minority would be aside: {chosen:?}"
         );
         chosen
     }
 
-    /// The parts of the assessment that do not depend on which brokers are aside.
-    fn findings(&self, now: Instant, cluster: &ClusterView, running: &ClusterView) -> Assessment {
-        let brokers_with = |at: fn(&History) -> Option<Instant>, span| {
-            let recent = self
-                .brokers
-                .iter()
-                .filter(|(_, history)| is_recent(at(history), now, span));
-            recent.map(|(node, _)| *node).collect_btree()
-        };
-        let reports = || cluster.reports.iter();
-        let failed_links = reports().flat_map(|(from, report)| {
-            report
-                .peers
-                .iter()
-                .filter_map(|(to, waits)| Some(((*from, *to), waits.failure?)))
-        });
-        Assessment {
-            overloaded: brokers_with(|history| history.overloaded_at, OVERLOADED_SPAN),
-            busy: self.busy(now, cluster),
-            restored: brokers_with(|history| history.undone_at, UNDO_SPAN),
-            disk_faults: reports()
-                .filter_map(|(node, report)| Some((*node, report.disk_fault?)))
-                .collect_btree(),
-            partly_reachable: self.partly_reachable(now, cluster, running),
-            failed_links: failed_links.collect_btree(),
-            ..Assessment::default()
+    /// Returns whether `node` may step aside for slowness, and records the move if so. Slowness that is caused by load
+    /// follows the leaderships, so without a limit the brokers would step aside in turn. The broker that moved last may
+    /// move again, because its slowness has followed nowhere.
+    fn take_slow_move(&mut self, now: Instant, node: NodeId, places: usize) -> bool {
+        let moves = self
+            .brokers
+            .iter()
+            .map(|(node, history)| (history.slow_move_at, *node));
+        let recent: Vec<_> = moves
+            .filter(|(at, _)| is_recent(*at, now, SLOW_MOVE_SPAN))
+            .collect();
+        let may_move = recent.len() < places.min(2)
+            || recent.iter().max().is_some_and(|(_, last)| *last == node)
+            || BrokenVariant::SlowMovesUnlimited.is_active();
+        if let Some(history) = self.brokers.get_mut(&node).filter(|_| may_move) {
+            history.slow_move_at = Some(now);
         }
-    }
-
-    /// Computes [`Assessment::partly_reachable`]. Once one link has failed, links that only have long waits count as
-    /// failed too, because their nodes may not have detected the failure yet.
-    fn partly_reachable(
-        &self,
-        now: Instant,
-        cluster: &ClusterView,
-        running: &ClusterView,
-    ) -> BTreeSet<NodeId> {
-        let is_present = |node: &&NodeId| now.since(self.brokers[node].absent_at) >= SETTLING;
-        let nodes = || running.brokers.keys().filter(is_present).copied();
-        let links = || {
-            let pairs = nodes().flat_map(|from| nodes().map(move |to| [from, to]));
-            pairs
-                .filter(|ends| ends.iter().any(|end| !cluster.brokers[end].is_active))
-                .map(|[from, to]| ([from, to], cluster.waits(from, to)))
-        };
-        let has_failure = links().any(|(_, waits)| waits.failure.is_some());
-        let failing = links().filter(|(_, waits)| {
-            waits.failure.is_some() || waits.link.recent.mean_ms >= WAITING_MS
-        });
-        failing
-            .filter(|_| has_failure)
-            .flat_map(|(ends, _)| ends)
-            .collect_btree()
+        may_move
     }
 
     /// The brokers that would probably lose their leaderships again if they got them back.
@@ -388,57 +208,62 @@ impl Supervisor {
     }
 }
 
-/// Whether several of the candidate's links stall while it is the busiest node.
-fn serves_most_clients(cluster: &ClusterView, candidate: &Candidate) -> bool {
-    candidate.aside.disk_fault.is_none()
-        && candidate.aside.cause != Some(AsideCause::Stalls)
-        && cluster.is_busiest(candidate.node)
-        && holdups::waiting_peers(cluster, candidate.node).len() > 1
-        && !BrokenVariant::ConsumerLoadIgnored.is_active()
+const fn severity_of_disk(fault: DiskFault) -> Severity {
+    if fault.is_slowness() {
+        Severity::Slow
+    } else {
+        Severity::Failed
+    }
 }
 
-/// Whether `node` cannot open a new connection to any other node. It could then not follow the new leaders of its
-/// partitions.
-fn cannot_dial(cluster: &ClusterView, node: NodeId) -> bool {
-    let mut others = cluster.brokers.keys().filter(|other| **other != node);
-    others.all(|other| cluster.waits(node, *other).is_dormant)
+/// Whether the node's disk or process stalls again and again, and far longer than those of its peers. The whole last
+/// minute is compared, because equal disks under a burst of writes stall at different moments.
+fn has_stalls(cluster: &ClusterView, node: NodeId) -> bool {
+    let minute = |node: &NodeId| Some(cluster.reports.get(node)?.own.minute);
+    let mut peers: Vec<_> = cluster
+        .active_peers(node)
+        .filter_map(|peer| minute(&peer))
+        .collect();
+    peers.sort_by_key(|peer| peer.mean_ms);
+    let slowest = peers.get(slowest_peer_rank(peers.len()));
+    minute(&node).zip(slowest).is_some_and(|(own, peer)| {
+        own.is_stalled
+            && u32::from(own.mean_ms) >= u32::from(peer.mean_ms) * FACTOR
+            && !BrokenVariant::IntermittentStallsIgnored.is_active()
+    })
+}
+
+/// Computes [`Assessment::partly_reachable`]. A fenced node is running if another node's probes reach it promptly.
+fn partly_reachable(cluster: &ClusterView) -> BTreeSet<NodeId> {
+    let is_failing =
+        |waits: PeerWaits| waits.failure.is_some() || waits.link.recent.mean_ms >= WAITING_MS;
+    let is_running = |node: &NodeId| {
+        let mut others = cluster.reports.keys().filter(|other| *other != node);
+        cluster.is_active(*node) || others.any(|other| !is_failing(cluster.waits(*other, *node)))
+    };
+    let links = || {
+        cluster.links().filter(|(ends, _)| {
+            ends.iter().any(|end| !cluster.is_active(*end)) && ends.iter().all(is_running)
+        })
+    };
+    // Once one link has failed, links with long waits count too, because their nodes may not have detected it yet.
+    let has_failure = links().any(|(_, waits)| waits.failure.is_some());
+    let failing = links().filter(|(_, waits)| has_failure && is_failing(*waits));
+    failing.flat_map(|(ends, _)| ends).collect_btree()
 }
 
 /// Computes [`Assessment::cannot_connect`].
 fn cannot_connect(cluster: &ClusterView, aside: &BTreeMap<NodeId, Aside>) -> BTreeSet<NodeId> {
-    let is_active = |node: &NodeId| {
-        cluster
-            .brokers
-            .get(node)
-            .is_some_and(|broker| broker.is_active)
-    };
-    let mut nodes = BTreeSet::new();
-    for (from, report) in &cluster.reports {
-        for (to, waits) in &report.peers {
-            let ends = [*from, *to];
-            // A node that is aside counts only if its open connections clearly work, so that it has something to lose.
-            let is_failing = if ends.iter().any(|end| aside.contains_key(end)) {
-                waits.is_dormant && waits.failure.is_some()
-            } else {
-                waits.is_dormant || waits.failure.is_some()
-            };
-            if is_failing
-                && ends.iter().all(is_active)
-                && !BrokenVariant::SuccessorCannotConnect.is_active()
-            {
-                nodes.extend(ends);
-            }
-        }
-    }
-    nodes
-}
-
-fn has_narrow_link(cluster: &ClusterView, node: NodeId) -> bool {
-    cluster.reports.iter().any(|(from, report)| {
-        report.peers.iter().any(|(to, waits)| {
-            [*from, *to].contains(&node)
-                && cluster.brokers.contains_key(to)
-                && waits.link.recent.mean_ms.max(waits.link.minute.mean_ms) >= NARROW_MS
-        })
-    })
+    let failing = cluster.links().filter(|(ends, waits)| {
+        // A node that is aside counts only if its open connections clearly work, so that it has something to lose.
+        let is_failing = if ends.iter().any(|end| aside.contains_key(end)) {
+            waits.is_dormant && waits.failure.is_some()
+        } else {
+            waits.is_dormant || waits.failure.is_some()
+        };
+        is_failing
+            && ends.iter().all(|end| cluster.is_active(*end))
+            && !BrokenVariant::SuccessorCannotConnect.is_active()
+    });
+    failing.flat_map(|(ends, _)| ends).collect_btree()
 }

@@ -9,15 +9,14 @@ use super::*;
 /// What a node observes about a peer, or about itself.
 #[derive(Clone, Copy)]
 enum Observation {
+    /// A wait in milliseconds for a probe, or for the node's own disk.
     Wait(u64),
     Failure,
     Fencing,
     /// The node's own disk has this fault, with a wait in milliseconds.
     Disk(DiskFault, u64),
-    /// The node's own clients read this many bytes per second.
-    Readers(u64),
 }
-use Observation::{Disk, Failure, Fencing, Readers, Wait};
+use Observation::{Disk, Failure, Fencing, Wait};
 
 /// The seconds at which the set of nodes that are aside changes. `script` gets two nodes and the milliseconds since the
 /// faults began.
@@ -57,7 +56,7 @@ fn run(
                 0
             };
             history.record(now, Duration::from_millis(wait));
-            let commits = history.summary(now, Duration::from_secs(5));
+            let waits = history.summary(now, Duration::from_secs(5));
             let probes = probes.entry((from, to)).or_default();
             probes.record(
                 now,
@@ -69,16 +68,11 @@ fn run(
             );
             let report = cluster.reports.entry(NodeId::new(from)).or_default();
             if from == to {
-                report.own = commits;
+                report.own = waits;
                 report.disk_fault = if let Disk(fault, _) = observation {
                     Some(fault)
                 } else {
                     None
-                };
-                report.client_bytes_per_second = if let Readers(rate) = observation {
-                    rate
-                } else {
-                    0
                 };
                 cluster
                     .brokers
@@ -91,13 +85,9 @@ fn run(
                     NodeId::new(to),
                     PeerWaits {
                         failure,
-                        commits,
                         link: Waits {
-                            recent: Window {
-                                is_stalled: false,
-                                ..probes.summary(now, Duration::from_secs(5)).recent
-                            },
-                            ..Waits::default()
+                            recent: probes.summary(now, Duration::from_secs(5)).recent,
+                            ..waits
                         },
                         ..PeerWaits::default()
                     },
@@ -146,53 +136,10 @@ fn one_end_of_a_failed_link_steps_aside_until_the_other_end_turns_out_to_be_faul
 }
 
 #[test]
-fn a_node_that_is_fenced_soon_after_its_return_steps_aside_again() {
-    let fenced_at = |millis| {
-        changes(3, |from, to, at| match (from, to) {
-            (2, 2) => when(at == millis, Fencing),
-            _ => when(to == 2 && at <= 20_000, Failure),
-        })
-    };
-    assert_eq!(
-        fenced_at(40_000)[1..],
-        [(30, vec![]), (40, vec![2]), (61, vec![])]
-    );
-    assert_eq!(fenced_at(70_000)[1..], [(30, vec![])]);
-    let stopped = changes(3, |from, to, at| match (from, to) {
-        (2, 2) => when(at >= 40_000, Fencing),
-        _ => when(to == 2 && at <= 20_000, Failure),
-    });
-    assert_eq!(stopped[1..], [(30, vec![])]);
-}
-
-#[test]
-fn lasting_and_intermittent_stalls_are_found() {
-    assert_eq!(
-        changes(3, |from, to, at| when((from, to) == (1, 3), Wait(at))),
-        [(5, vec![3])]
-    );
-    assert_eq!(
-        changes(3, |from, to, at| when(from == 1 && to != 1, Wait(at))),
-        [(5, vec![1])]
-    );
-    assert_eq!(
-        changes(3, |_, to, at| when(
-            to == 2 && at % 8000 < 3000,
-            Wait(at % 8000)
-        )),
-        [(25, vec![2])]
-    );
-}
-
-#[test]
-fn nothing_moves_for_a_majority_a_busy_cluster_a_short_wait_or_a_single_pause() {
+fn nothing_moves_for_a_majority_a_short_wait_or_a_single_pause() {
     assert_eq!(changes(3, |_, _, _| Failure), []);
     assert_eq!(changes(2, |_, to, _| when(to == 2, Failure)), []);
     assert_eq!(changes(5, |_, to, _| when(to <= 3, Failure)), []);
-    assert_eq!(
-        changes(3, |_, to, _| Wait(if to == 2 { 1200 } else { 400 })),
-        []
-    );
     assert_eq!(changes(3, |_, to, _| when(to == 2, Wait(400))), []);
     assert_eq!(
         changes(3, |_, to, at| when(to == 2 && at < 4500, Wait(at))),
@@ -251,114 +198,6 @@ fn a_node_is_not_blamed_for_noticing_an_outage_first_or_its_end_last() {
     }
 }
 
-/// The leader of a partition with replicas on nodes 1, 2 and 3.
-fn leader(aside: &[i32]) -> i32 {
-    (1..).find(|node| !aside.contains(node)).unwrap()
-}
-
-#[test]
-fn a_move_that_only_shifts_the_stall_is_undone_and_retried_at_growing_intervals() {
-    for nodes in [3, 5] {
-        let (changes, last) = run(nodes, 1200, |from, to, _, aside| {
-            when(from == leader(aside) && from != to, Wait(2000))
-        });
-        let aside: Vec<_> = changes.iter().map(|(_, aside)| &aside[..]).collect();
-        assert_eq!(aside, [&[1][..], &[]].repeat(3), "{nodes} nodes");
-        let spans: Vec<_> = changes
-            .windows(2)
-            .map(|pair| pair[1].0 - pair[0].0)
-            .collect();
-        assert_eq!([spans[1], spans[3]], [300, 600]);
-        assert!(
-            spans.iter().step_by(2).all(|span| *span < 10),
-            "{changes:?}"
-        );
-        assert_eq!(last.overloaded, [NodeId::new(1)].into());
-    }
-    // The disk monitor needs nine samples to find that the new leader's disk is slow.
-    let leadership = std::cell::Cell::new((1, 0));
-    let disk = |from, to, at, aside: &[i32]| {
-        if leadership.get().0 != leader(aside) {
-            leadership.set((leader(aside), at));
-        }
-        let (node, since) = leadership.get();
-        when(
-            (from, to) == (node, node) && at >= since + 4500,
-            Disk(DiskFault::SlowReads, 0),
-        )
-    };
-    let (changes, _) = run(3, 200, disk);
-    assert_eq!(changes, [(4, vec![1]), (9, vec![])]);
-}
-
-#[test]
-fn a_node_whose_stall_stays_after_an_undone_move_steps_aside_itself() {
-    let script = |from, to, at| {
-        when(
-            from != to && from == if at < 5000 { 1 } else { 2 },
-            Wait(2000),
-        )
-    };
-    assert_eq!(
-        changes(3, script),
-        [(3, vec![1]), (11, vec![]), (41, vec![2])]
-    );
-}
-
-#[test]
-fn the_node_that_serves_most_readers_stays_unless_another_serves_as_many() {
-    let with_readers = |of_others| {
-        run(3, 60, |from, to, _, _| match (from, to) {
-            (1, 1) => Readers(5_000_000),
-            (1, _) => Wait(2000),
-            _ => when(from == to, Readers(of_others)),
-        })
-    };
-    let (changes, last) = with_readers(200_000);
-    assert_eq!(
-        (changes, last.overloaded),
-        (vec![], [NodeId::new(1)].into())
-    );
-    assert_eq!(with_readers(4_000_000).0, [(3, vec![1])]);
-}
-
-#[test]
-fn consumer_load_excuses_neither_a_single_stalled_link_nor_a_permanent_stall() {
-    let stalling = |peers: &'static [i32]| {
-        let script = |from, to, _, _: &[i32]| match (from, to) {
-            (1, 1) => Readers(5_000_000),
-            _ => when(to == 1 && peers.contains(&from), Wait(2000)),
-        };
-        run(3, 400, script).0
-    };
-    // Of the link's two ends, the node without readers steps aside.
-    assert_eq!(stalling(&[2]), [(3, vec![2])]);
-    assert_eq!(stalling(&[2, 3]), [(303, vec![1])]);
-}
-
-#[test]
-fn a_busy_node_steps_aside_only_for_a_failure_that_lasts() {
-    let failing_for = |millis: u64| {
-        changes(3, |from, to, at| match (from, to) {
-            (1, 1) => Readers(5_000_000),
-            _ => when(to == 1 && (1000..1000 + millis).contains(&at), Failure),
-        })
-    };
-    assert_eq!(failing_for(3000), []);
-    assert_eq!(failing_for(300_000), [(7, vec![1])]);
-}
-
-#[test]
-fn a_node_whose_stall_returns_with_its_leaderships_stays_when_another_has_a_fault() {
-    let (changes, last) = run(3, 200, |from, to, at, aside| match (from, to) {
-        (3, 3) => when(at >= 20_000, Disk(DiskFault::SlowReads, 0)),
-        _ => when(from == leader(aside) && from != to, Wait(2000)),
-    });
-    let aside: Vec<_> = changes.iter().map(|(_, aside)| &aside[..]).collect();
-    assert_eq!(aside, [&[1][..], &[], &[3]]);
-    assert_eq!(last.busy, [NodeId::new(1)].into());
-}
-
 #[test]
 fn of_two_nodes_one_steps_aside_only_for_its_disk() {
     assert_eq!(
@@ -371,36 +210,12 @@ fn of_two_nodes_one_steps_aside_only_for_its_disk() {
 }
 
 #[test]
-fn the_node_with_the_worst_fault_steps_aside_whichever_fault_came_first() {
-    let slow_disk = Disk(DiskFault::SlowSyncs, 1000);
-    for (fault, found_after) in [(Failure, 0), (Wait(9000), 5)] {
-        let two_faults = |disk_from, links_from| {
-            changes(3, |from, to, at| match (from, to) {
-                (1, 1) => when(at >= disk_from, slow_disk),
-                _ => when(to == 2 && from != 2 && at >= links_from, fault),
-            })
-        };
-        assert_eq!(
-            two_faults(0, 60_000),
-            [(0, vec![1]), (60 + found_after, vec![2])]
-        );
-        assert_eq!(two_faults(60_000, 0), [(0, vec![2])]);
-    }
-}
-
-#[test]
 fn a_node_with_a_failed_disk_does_not_count_toward_the_minority() {
     let script = |from, to, _| match (from, to) {
         (1, 1) => Disk(DiskFault::WriteErrors, 0),
         _ => when([2, 3].contains(&to) && from != to, Failure),
     };
     assert_eq!(changes(5, script), [(0, vec![1, 2, 3])]);
-}
-
-#[test]
-fn a_node_returns_once_the_others_are_as_slow() {
-    let script = |from, to, at| when(from != to && (to == 2 || at >= 60_000), Wait(2000));
-    assert_eq!(changes(3, script), [(3, vec![2]), (71, vec![])]);
 }
 
 #[test]
@@ -416,7 +231,7 @@ fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
     };
     let slow = |nodes: &[i32]| Vec::from_iter(nodes.iter().map(|node| (*node, Holdup::Slow)));
     assert_eq!(holdups(&[2, 3], Failure), slow(&[2, 3]));
-    assert_eq!(holdups(&[2, 3], Wait(2000)), slow(&[2, 3]));
+
     assert_eq!(
         holdups(&[2, 5], Failure),
         slow(&[2, 3, 4, 5]),
@@ -425,21 +240,11 @@ fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
 }
 
 #[test]
-fn a_flapping_node_takes_the_place_of_a_slow_one() {
-    let script = |from, to, at| match (from, to) {
-        (2, 2) => when(at >= 20_000 && at % 10_000 < 1000, Fencing),
-        _ => when(from != 3 && to == 3, Wait(2000)),
-    };
-    assert_eq!(changes(3, script), [(3, vec![3]), (40, vec![2])]);
-}
-
-#[test]
 fn the_same_end_of_a_failed_link_stays_aside_when_both_ends_were_just_unfenced() {
     let script = |from, to, at| match (from, to) {
         (1, 1) | (2, 2) => when(at == 0, Fencing),
         (1, 2) => when(at >= 1000, Failure),
-        // The waits would shift the blame to node 1.
-        (3, 1) => when(at >= 8000, Wait(400)),
+
         _ => Wait(0),
     };
     assert_eq!(changes(3, script), [(6, vec![2])]);
@@ -457,4 +262,91 @@ fn only_a_failed_link_with_a_fenced_node_makes_a_node_partly_reachable() {
     };
     assert_eq!(partly_reachable(4), [4, 5]);
     assert_eq!(partly_reachable(3), [0; 0]);
+}
+
+/// Stalls for three seconds in every eight.
+fn stalls(at: u64) -> Observation {
+    when(at % 8000 < 3000, Wait(at % 8000))
+}
+
+#[test]
+fn a_disk_or_a_link_that_stalls_again_and_again_is_found() {
+    for is_disk in [true, false] {
+        let script = |from, to, at| {
+            if to == 2 && (from == to) == is_disk {
+                stalls(at)
+            } else {
+                Wait(0)
+            }
+        };
+        assert_eq!(changes(3, script), [(25, vec![2])]);
+    }
+}
+
+#[test]
+fn equal_disks_that_stall_in_turn_move_nothing() {
+    let script = |from, to, at| {
+        if from == to {
+            stalls(at + from as u64 * 2500)
+        } else {
+            Wait(0)
+        }
+    };
+    assert_eq!(changes(3, script), []);
+}
+
+#[test]
+fn slowness_that_follows_the_leadership_moves_one_node_or_two_in_ten_minutes() {
+    for (nodes, moves) in [(3, 1), (5, 2), (9, 2)] {
+        // A leader is replaced by the next node, and keeps its partition until it steps aside itself.
+        let leader = std::cell::Cell::new(1);
+        let (changes, _) = run(nodes, 590, |from, to, _, aside| {
+            if aside.contains(&leader.get()) {
+                leader.set(leader.get() % 3 + 1);
+            }
+            when(
+                [from, to] == [leader.get(); 2],
+                Disk(DiskFault::SlowReads, 0),
+            )
+        });
+        assert_eq!(leader.get(), 1 + moves, "{changes:?}");
+        assert_eq!(changes.last().unwrap().1, [0; 0]);
+    }
+}
+
+#[test]
+fn the_limit_on_moves_for_slowness_ends_and_spares_the_same_node_and_failures() {
+    let slow = Disk(DiskFault::SlowSyncs, 0);
+    let after_a_slow_move = |node, fault: Observation| {
+        let script = |from, to, at, _: &[i32]| match fault {
+            _ if at < 5000 => when((from, to) == (1, 1), slow),
+            Failure => when(at >= 60_000 && to == node, Failure),
+            _ => when(at >= 60_000 && (from, to) == (node, node), fault),
+        };
+        run(3, 700, script).0.split_off(2)
+    };
+    assert_eq!(after_a_slow_move(1, slow), [(60, vec![1])]);
+    assert_eq!(after_a_slow_move(2, Failure), [(60, vec![2])]);
+    assert_eq!(after_a_slow_move(2, slow), [(600, vec![2])]);
+}
+
+#[test]
+fn a_failed_link_takes_the_place_of_a_slow_disk_whichever_came_first() {
+    let two_faults = |disk_from, links_from| {
+        changes(3, |from, to, at| match (from, to) {
+            (1, 1) => when(at >= disk_from, Disk(DiskFault::SlowSyncs, 1000)),
+            _ => when(to == 2 && at >= links_from, Failure),
+        })
+    };
+    assert_eq!(two_faults(0, 60_000), [(0, vec![1]), (60, vec![2])]);
+    assert_eq!(two_faults(60_000, 0), [(0, vec![2])]);
+}
+
+#[test]
+fn a_flapping_node_takes_the_place_of_a_slow_one() {
+    let script = |from, to, at| match (from, to) {
+        (2, 2) => when(at >= 20_000 && at % 10_000 < 1000, Fencing),
+        _ => when((from, to) == (3, 3), Disk(DiskFault::SlowSyncs, 0)),
+    };
+    assert_eq!(changes(3, script), [(0, vec![3]), (40, vec![2])]);
 }

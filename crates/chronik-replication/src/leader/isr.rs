@@ -56,17 +56,13 @@ impl Leader {
     pub fn check(&mut self, now: Instant, brokers: Brokers<'_>) -> LeaderEffects {
         self.yields_until.take_if(|until| *until <= now);
         let durability = self.settings.durability;
-        let lag_max = self.settings.lag_max;
         let awaited = |f: &Replica| {
             f.broker_epoch.is_some()
                 && f.broker_epoch == brokers(f.node)
-                && f.is_within(f.wanted_until.map_or(JOIN_WAIT, |_| lag_max), now)
+                && f.is_within(JOIN_WAIT, now)
                 && !f.is_syncing_backlog(durability)
         };
         for at in 0..self.followers.len() {
-            self.followers[at]
-                .wanted_until
-                .take_if(|until| *until <= now);
             let follower = &self.followers[at];
             let is_awaited = !self.may_be_in_sync(follower.node) && awaited(follower);
             self.followers[at].is_awaited = is_awaited;
@@ -80,22 +76,13 @@ impl Leader {
         }
     }
 
-    /// For the next two seconds, lets the high watermark wait for a follower outside the ISR that lags by up to
-    /// `replica.lag.time.max.ms`. Over a saturated link, the follower could not catch up while writes continue. Takes
-    /// effect at the next [`Self::check`].
-    pub fn wait_for(&mut self, now: Instant, node: NodeId) {
-        if let Some(follower) = self.followers.iter_mut().find(|f| f.node == node) {
-            follower.wanted_until = Some(now + JOIN_WAIT * 2);
-        }
-    }
-
     /// Returns when [`Self::check`] must be called next. Any event can change this deadline. An idle partition usually
     /// has no deadline.
     pub fn next_check(&self) -> Option<Instant> {
         let proposes = self.pending.is_none();
         let expiries = self.followers.iter().filter_map(|f| {
             if f.is_awaited {
-                f.expires(JOIN_WAIT).max(f.wanted_until)
+                f.expires(JOIN_WAIT)
             } else if proposes && self.isr.contains(&f.node) {
                 f.expires(self.settings.lag_max).max(self.backoff_until)
             } else {

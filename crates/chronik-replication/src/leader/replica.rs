@@ -31,8 +31,6 @@ pub(super) struct Replica {
     /// Whether the high watermark waits for this follower although it is not in the ISR. Under load, a follower is
     /// always a round trip behind, so it could never reach a high watermark that does not wait for it.
     pub(super) is_awaited: bool,
-    /// Until this time, the follower is awaited even if it is further behind ([`super::Leader::wait_for`]).
-    pub(super) wanted_until: Option<Instant>,
     pub(super) cleanup: CleanupReport,
     /// When the follower was last in the ISR or the ELR, or its log end offset last changed. Initially, when this
     /// struct was created.
@@ -74,7 +72,7 @@ impl Replica {
             },
             is_comparable: false,
             is_awaited: false,
-            wanted_until: None,
+
             cleanup: CleanupReport::default(),
             active_at: now,
             is_given_up: false,

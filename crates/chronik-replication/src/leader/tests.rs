@@ -379,18 +379,6 @@ fn the_high_watermark_waits_briefly_for_a_follower_that_is_about_to_join() {
 }
 
 #[test]
-fn the_high_watermark_waits_for_a_lagging_follower_only_while_that_is_asked_for() {
-    let mut leader = leader(&[ME], 7, 7, 1);
-    let _ = leader.on_fetch(seconds(1), &fetch(TWO, 0), at(0), &all);
-    append(&mut leader, seconds(1), 9);
-    leader.wait_for(seconds(10), TWO);
-    let _ = leader.on_fetch(seconds(10), &fetch(TWO, 7), at(0), &all);
-    assert_eq!(append(&mut leader, seconds(10), 10), None);
-    assert_eq!(leader.next_check(), Some(seconds(12)));
-    assert_eq!(leader.check(seconds(12), &all).high_watermark, Some(at(10)));
-}
-
-#[test]
 fn the_low_watermark_is_the_lowest_log_start_offset_of_the_live_replicas() {
     let mut leader = leader(&[ME, TWO], 0, 7, 1);
     let mut deleted = fetch(TWO, 7);

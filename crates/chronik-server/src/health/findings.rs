@@ -21,42 +21,20 @@ impl ClusterHealth {
     /// The links from this node that have a fault.
     pub(crate) fn faulty_links(&self) -> Vec<NodeLink> {
         let now = self.node.env.clock.now();
-        let image = self.node.image();
-        let is_aside = |node| {
-            image
-                .broker(node)
-                .is_some_and(|broker| broker.aside.is_some())
-        };
         let me = self.node.config.node_id;
-        let overloaded = self.nodes_with_full_links();
-        let clients = overloaded
-            .contains(&me)
-            .then(|| self.node.clients.busiest());
+        let busiest = self.monitor.lock().busiest(me, now);
+        let clients = (busiest == Some(me)).then(|| self.node.clients.busiest());
         let monitor = self.monitor.lock();
-        let own = monitor.report.health.own;
-        let clients = clients.filter(|_| !own.recent.is_stalled && !own.minute.is_stalled);
         let links = monitor.peers.iter().filter_map(|(id, peer)| {
             let address = self.node.peers.address(*id)?;
-            let has_lasted = peer
-                .failing_since()
-                .is_some_and(|since| now.since(since) >= REPORTED_AFTER);
-            let is_stalled = monitor
-                .report
-                .health
-                .peers
-                .get(id)
-                .is_some_and(|waits| waits.commits.recent.is_stalled);
-            // If the peer has stalls of its own, the fault is in the peer and not in the link.
-            let has_own_stalls = peer.report(now).is_some_and(|report| {
-                let waited = monitor
-                    .report
-                    .health
-                    .peers
-                    .get(id)
-                    .map_or(0, |waits| waits.commits.minute.mean_ms);
-                report.health.own.minute.mean_ms > waited / 4
-            });
-            let (reason, detail, is_problem) = if let Some(failure) =
+            let has_lasted = peer.failing_since().is_some_and(|since| now.since(since) >= REPORTED_AFTER);
+            // If either node stalls by itself, the fault is in that node and not in the link.
+            let mut ends = peer.report(now).into_iter().chain([&monitor.report]);
+            let waited = peer.commit_waits.minute.mean_ms;
+            let has_own_stalls = ends.any(|report| report.health.own.minute.mean_ms > waited / 4);
+            let is_stalled = peer.commit_waits.recent.is_stalled;
+            let is_slow = (is_stalled || peer.commits.is_intermittent(now)) && !has_own_stalls;
+let (reason, detail, is_problem) = if let Some(failure) =
                 peer.failure().filter(|_| has_lasted)
             {
                 (failure.name(), failure.to_string(), true)
@@ -66,31 +44,24 @@ impl ClusterHealth {
                      network cards, cables and devices between the two"
                 );
                 ("corrupt", detail, true)
-            } else if let Some(clients) = &clients {
+            } else if let Some(clients) = clients.as_ref().filter(|_| is_slow) {
                 let detail = format!(
-                    "clients fill the network link of node {me}{clients}. Its partitions stay, because the load would \
-                     follow them; give those clients a quota, or add bandwidth"
+                    "clients fill the network link of node {me}{clients}; give those clients a quota, or add bandwidth"
                 );
                 ("full", detail, true)
-            } else if overloaded.contains(id) {
-                // Skip the link. The overloaded peer reports the link itself, and only that peer can name the clients
-                // that cause the load.
-                return None;
             } else if peer.link.is_intermittent(now) {
                 (
                     "intermittent",
-                    "probes fail again and again; check for packet loss".to_owned(),
+                    format!("probes fail again and again; check for packet loss. {}", avoidance(me, *id)),
                     true,
                 )
-            } else if (is_stalled || peer.commits.is_intermittent(now)) && !has_own_stalls {
-                (
-                    "slow",
-                    "replication waits for it; check for packet loss, the bandwidth and the load"
-                        .to_owned(),
-                    // Occasional waits are normal in a busy cluster, so they are a problem only if one of the two nodes
-                    // has stepped aside.
-                    is_stalled || [*id, me].into_iter().any(is_aside),
-                )
+            } else if is_slow && busiest != Some(*id) {
+                let detail = format!(
+                    "replication waits for it; check for packet loss, the bandwidth and the load. {}",
+                    avoidance(me, *id)
+                );
+                // Occasional waits are normal in a busy cluster.
+                ("slow", detail, is_stalled)
             } else {
                 let problem = self.node.peers.resolver().problem(&address)?;
                 (
@@ -112,14 +83,6 @@ impl ClusterHealth {
             .collect()
     }
 
-    fn nodes_with_full_links(&self) -> Vec<NodeId> {
-        let assessment = self.node.assessment.borrow();
-        let overloaded = assessment.overloaded.iter().copied();
-        overloaded
-            .filter(|node| !assessment.disk_faults.contains_key(node))
-            .collect()
-    }
-
     /// Describes a node's current disk fault. If the fault has ended but the node is still stepped aside because of it,
     /// describes that past fault. The text completes a sentence that begins with the node's name.
     pub(crate) fn disk_fault_text(&self, image: &MetadataImage, node: NodeId) -> Option<String> {
@@ -132,15 +95,7 @@ impl ClusterHealth {
         let fault = published
             .or(own)
             .or_else(|| assessment.disk_faults.get(&node).copied())?;
-        let note = if assessment.overloaded.contains(&node) {
-            "; it keeps its partitions, because the load on its disk follows them"
-        } else {
-            ""
-        };
-        Some(format!(
-            "has a disk fault ({}): {fault}{note}",
-            fault.name()
-        ))
+        Some(format!("has a disk fault ({}): {fault}", fault.name()))
     }
 
     /// Returns the partitions that this node leads and on which writes do not commit. Each partition is paired with the
@@ -208,4 +163,14 @@ impl ClusterHealth {
             );
         }
     }
+}
+
+/// The advice for a link that works, but badly. If neither end leads a partition, no records are replicated over it.
+fn avoidance(one: NodeId, other: NodeId) -> String {
+    format!(
+        "To keep replication off this link, run `chronik cluster maintenance NODE on` for the nodes {} and {}. If all \
+         links of one node are slow, stop that node",
+        one.min(other),
+        one.max(other)
+    )
 }

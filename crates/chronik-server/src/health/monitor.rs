@@ -12,7 +12,7 @@ use chronik_io::WaitCause;
 use chronik_raft::QuorumState;
 use chronik_replication::health::{
     Aside, Assessment, BrokerState, ClusterView, NodeHealth, PeerWaits, SAMPLE_INTERVAL,
-    Supervisor, WaitHistory,
+    Supervisor, WaitHistory, Waits,
 };
 use chronik_types::{BrokerEpoch, CollectBTree, DiskFault, Instant, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
@@ -36,13 +36,6 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 /// `ROUND_TRIP_MAX` is attributed to network distance.
 const ROUND_TRIPS: u32 = 4;
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// The maximum delay that is recorded for a slow probe. The cap keeps a slow probe from counting as a stall. The delay
-/// is still useful: when replication between two nodes stalls, the probe delays show which of the two nodes has slow
-/// links.
-const PROBE_DELAY_MAX: Duration = Duration::from_millis(400);
-/// The maximum wait that is recorded for a follower that has stepped aside. Outside an ISR its lag can grow without
-/// limit, so it would always seem worse than the other followers.
-const ASIDE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The waits that are tolerated while a node is catching up. `CATCH_UP_ALLOWANCE` applies to the node that is catching
 /// up. `SERVING_ALLOWANCE` applies to the nodes that send it the data.
 const CATCH_UP_ALLOWANCE: Duration = Duration::from_secs(5);
@@ -61,7 +54,7 @@ pub(super) struct Sample {
     pub(super) session: Duration,
     pub(super) quorum: QuorumState,
     pub(super) commits: BTreeMap<NodeId, Duration>,
-    pub(super) prompt_throughput: u64,
+
     pub(super) disk_fault: Option<DiskFault>,
 }
 
@@ -84,8 +77,6 @@ pub(super) struct Monitor {
     awake_since: Option<Instant>,
     behind_since: Option<Instant>,
     was_cut_off: bool,
-    /// Whether the last assessment had this node aside because it delays other nodes.
-    was_aside: bool,
 }
 
 /// The health data of another broker, for one broker epoch.
@@ -93,14 +84,12 @@ pub(super) struct Peer {
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) link: WaitHistory,
     pub(super) commits: WaitHistory,
+    /// The summary of `commits`, as of the last sample.
+    pub(super) commit_waits: Waits,
     failure: Option<Failure>,
     /// The shortest round trip so far, which estimates the network distance. The round trips of small messages count as
     /// well as those of probes. Probes are large, so with probes alone, low bandwidth would be mistaken for distance.
     round_trip: Option<Duration>,
-    /// How much longer than `round_trip` the last probe took. `large_probe_delays` holds the same measure for the last
-    /// two large probes, which are sent on new connections.
-    probe_delay: Duration,
-    large_probe_delays: [Duration; 2],
     report: Option<(Report, Instant)>,
 }
 
@@ -118,28 +107,19 @@ impl Peer {
             broker_epoch,
             link: WaitHistory::default(),
             commits: WaitHistory::default(),
+            commit_waits: Waits::default(),
             failure: None,
             round_trip: None,
-            probe_delay: Duration::ZERO,
-            large_probe_delays: [Duration::ZERO; 2],
+
             report: None,
         }
     }
 
-    pub(super) fn on_probe(
-        &mut self,
-        began: Instant,
-        is_large: bool,
-        result: Result<Duration, LinkFailure>,
-    ) {
+    pub(super) fn on_probe(&mut self, began: Instant, result: Result<Duration, LinkFailure>) {
         match result {
             Ok(round_trip) => {
                 self.failure = None;
-                self.probe_delay =
-                    (round_trip - self.shortest_with(round_trip)).min(PROBE_DELAY_MAX);
-                if is_large {
-                    self.large_probe_delays = [self.probe_delay, self.large_probe_delays[0]];
-                }
+                self.note_round_trip(round_trip);
             }
             Err(reason) => {
                 self.failure
@@ -153,15 +133,13 @@ impl Peer {
         }
     }
 
-    fn shortest_with(&mut self, round_trip: Duration) -> Duration {
-        *self
-            .round_trip
-            .insert(round_trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)))
+    fn note_round_trip(&mut self, round_trip: Duration) {
+        self.round_trip = Some(round_trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)));
     }
 
     pub(super) fn on_small_message(&mut self, result: Result<Duration, LinkFailure>) {
         if let Ok(round_trip) = result {
-            self.shortest_with(round_trip);
+            self.note_round_trip(round_trip);
         }
         if let Some(failure) = &mut self.failure {
             let is_prompt = result.is_ok_and(|round_trip| round_trip < ROUND_TRIP_MAX);
@@ -216,21 +194,27 @@ impl Monitor {
         }
     }
 
-    /// Whether any node reports that it waits for its disk or for a peer.
-    pub(super) fn is_any_waiting(&self, now: Instant) -> bool {
-        let of_peers = self.peers.values().filter_map(|peer| peer.report(now));
-        of_peers
-            .chain([&self.report])
-            .any(|report| report.health.is_waiting())
+    /// The node that sends its clients enough data to fill a slow link, and more than twice as much as any other node.
+    pub(super) fn busiest(&self, me: NodeId, now: Instant) -> Option<NodeId> {
+        // 6 Mbit/s.
+        const CLIENT_LOAD_MIN: u64 = 750_000;
+        let mut loads: Vec<_> = self
+            .reports(me, now)
+            .map(|(id, report)| (report.client_bytes_per_second, id))
+            .collect();
+        loads.sort_unstable();
+        let (most, busiest) = loads.pop()?;
+        (most >= CLIENT_LOAD_MIN && loads.iter().all(|(load, _)| *load < most / 2))
+            .then_some(busiest)
     }
 
-    /// The highest throughput at which another leader replicates without commit waits.
-    pub(super) fn best_throughput(&self, now: Instant) -> u64 {
-        self.peers
-            .values()
-            .filter_map(|peer| Some(peer.report(now)?.prompt_throughput))
-            .max()
-            .unwrap_or(0)
+    /// The recent reports of all nodes, including this one.
+    fn reports(&self, me: NodeId, now: Instant) -> impl Iterator<Item = (NodeId, &Report)> {
+        let of_peers = self
+            .peers
+            .iter()
+            .filter_map(move |(id, peer)| Some((*id, peer.report(now)?)));
+        of_peers.chain([(me, &self.report)])
     }
 
     pub(super) fn record(
@@ -256,23 +240,17 @@ impl Monitor {
         let report = Report {
             broker_epoch: node.broker_epoch(),
             metadata_end: end_of(image.applied()),
-            prompt_throughput: sample.prompt_throughput,
+            client_bytes_per_second: self.record_client_load(node),
             is_catching_up,
             health: NodeHealth {
                 disk_fault: sample.disk_fault,
-                client_bytes_per_second: self.record_client_load(node),
-                ..self.record_waits(node, image, sample, awake, is_catching_up)
+                ..self.record_waits(node, sample, awake, is_catching_up)
             },
         };
         log_link_changes(node, image, &self.report.health, &report.health);
         let has_advanced = report.metadata_end > self.report.metadata_end;
         self.report = report;
 
-        let reports = self
-            .peers
-            .iter()
-            .filter_map(|(id, peer)| Some((*id, peer.report(now)?)));
-        let reports: Vec<_> = reports.chain([(me, &self.report)]).collect();
         let has_controller = quorum.is_led(LEADER_CONTACT_TIMEOUT.max(sample.session));
         let cluster = ClusterView {
             brokers: broker_states(image),
@@ -281,25 +259,25 @@ impl Monitor {
                 .leader
                 .filter(|_| has_controller)
                 .map(|leader| leader.node_id),
-            reports: reports
-                .iter()
-                .map(|(id, report)| (*id, report.health.clone()))
+            reports: self
+                .reports(me, now)
+                .map(|(id, report)| (id, report.health.clone()))
                 .collect_btree(),
             may_step_aside: node.in_force(image).settings.may_step_aside(),
         };
         let assessment = self.supervisor.update(now, &cluster);
 
-        let committed = reports
-            .iter()
+        let committed = self
+            .reports(me, now)
             .map(|(_, report)| report.metadata_end)
             .fold(end_of(quorum.committed_by_leader), u64::max);
         let behind_since = self.behind_since.filter(|_| !has_advanced).unwrap_or(now);
         self.behind_since = (committed > self.report.metadata_end).then_some(behind_since);
-        self.was_aside = assessment
+        let is_aside = assessment
             .aside
             .get(&me)
             .is_some_and(|aside| aside.cause.is_some());
-        let is_suspect = self.was_aside || self.peers.values().any(|peer| peer.failure.is_some());
+        let is_suspect = is_aside || self.peers.values().any(|peer| peer.failure.is_some());
         let behind_max = if is_suspect {
             SUSPECT_BEHIND_MAX
         } else {
@@ -323,13 +301,12 @@ impl Monitor {
         let sent = node.metrics.total_bytes_out();
         let bytes = sent - self.sent_to_clients.replace(sent).unwrap_or(sent);
         let rate = bytes * 1000 / SAMPLE_INTERVAL.as_millis() as u64;
-        (self.report.health.client_bytes_per_second * 3 + rate) / 4
+        (self.report.client_bytes_per_second * 3 + rate) / 4
     }
 
     fn record_waits(
         &mut self,
         node: &Broker,
-        image: &MetadataImage,
         sample: &Sample,
         awake: Duration,
         is_catching_up: bool,
@@ -362,43 +339,26 @@ impl Monitor {
             ..NodeHealth::default()
         };
         for (id, peer) in &mut self.peers {
-            let delay = peer.large_probe_delays[0]
-                .min(peer.large_probe_delays[1])
-                .max(peer.probe_delay);
             let failing = peer
                 .failing_since()
-                .map_or(delay, |since| now.since(since))
+                .map_or(Duration::ZERO, |since| now.since(since))
                 .min(awake);
             let is_dormant = peer.is_dormant(now, node.peers.work_blocked_at(*id));
             peer.link
                 .record(now, if is_dormant { Duration::ZERO } else { failing });
             let explained = allowance(is_catching_up || peer.is_catching_up(now))
                 + peer.round_trip.unwrap_or_default() * ROUND_TRIPS;
-            let waited = match (self.was_cut_off, self.was_aside) {
-                (false, _) => sample.commits.get(id),
-                // The followers may have moved to another leader without this node knowing.
-                (true, false) => None,
-                // This node would not learn that a follower has left an ISR. Reporting the wait for every peer makes it
-                // give up the partitions that it still leads.
-                (true, true) => sample
-                    .commits
-                    .values()
-                    .max()
-                    .filter(|_| !BrokenVariant::UnreachableLeaderStays.is_active()),
-            };
+            // The followers of a node that is cut off may have moved to another leader without its knowledge.
+            let waited = sample.commits.get(id).filter(|_| !self.was_cut_off);
             let waited = waited.copied().unwrap_or_default().min(awake);
-            let mut waited = waited.saturating_sub(explained);
-            if image.broker(*id).is_some_and(|peer| peer.aside.is_some()) {
-                waited = waited.min(ASIDE_WAIT_MAX);
-            }
-            peer.commits.record(now, waited);
+            peer.commits.record(now, waited.saturating_sub(explained));
+            peer.commit_waits = peer.commits.summary(now, wait_limit);
             let of_peer = PeerWaits {
                 failure: peer
                     .failure()
                     .filter(|_| failing >= sample.session + FAILURE_BEYOND_SESSION),
                 is_dormant,
                 link: peer.link.summary(now, wait_limit),
-                commits: peer.commits.summary(now, wait_limit),
             };
             if of_peer != PeerWaits::default() {
                 waits.peers.insert(*id, of_peer);

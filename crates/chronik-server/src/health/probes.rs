@@ -105,7 +105,7 @@ impl Prober {
         while round.changed().await.is_ok() {
             let began = self.now();
             let is_due = self.health.node.peers.take_failed_connect(self.peer)
-                || began.since(opened_at) >= self.reconnect_interval();
+                || began.since(opened_at) >= RECONNECT_INTERVAL;
             connection.take_if(|_| is_due && !BrokenVariant::ProbesNeverReconnect.is_active());
             let mut bytes = PROBE_BYTES;
             if connection.is_none() {
@@ -116,17 +116,7 @@ impl Prober {
                 bytes = 0;
             }
             let result = self.exchange(&mut connection, Channel::Probe, bytes).await;
-            self.with_peer(|peer| peer.on_probe(began, bytes > PROBE_BYTES, result));
-        }
-    }
-
-    /// Returns how often a probe opens a new connection. The interval is shorter while any node waits. Leaderships may
-    /// then soon have to move, which works only if new connections can be opened.
-    fn reconnect_interval(&self) -> Duration {
-        if self.health.monitor.lock().is_any_waiting(self.now()) {
-            RECONNECT_INTERVAL / 5
-        } else {
-            RECONNECT_INTERVAL
+            self.with_peer(|peer| peer.on_probe(began, result));
         }
     }
 

@@ -1,13 +1,11 @@
 //! On the controller, writes the health assessment to the metadata. If another voter is healthier, the controller's
-//! role is handed over to that voter. On a partition leader, helps to undo a move.
+//! role is handed over to that voter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::{
-    BrokerRegistration, ElectLeaders, ElectionType, MetadataImage, UpdateBrokerStatus, WantedStatus,
-};
+use chronik_controller::{BrokerRegistration, MetadataImage, UpdateBrokerStatus, WantedStatus};
 use chronik_raft::RaftNode;
 use chronik_replication::health::{Aside, Assessment};
 use chronik_types::{AsideCause, LinkFailure, NodeId};
@@ -16,7 +14,6 @@ use futures_util::future::join_all;
 
 use crate::broker::Broker;
 use crate::metadata::successor::Successors;
-use crate::replica::replication::TopicIdPartition;
 
 /// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
@@ -70,7 +67,7 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
 async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     let mut assessments = node.assessment.subscribe();
     let mut published = None;
-    let mut restored = BTreeSet::new();
+
     let mut in_doubt = BTreeMap::new();
     while assessments.changed().await.is_ok() {
         let assessment = assessments.borrow().clone();
@@ -98,46 +95,6 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
             in_doubt.extend(assessment.aside.clone());
         }
         published = state.filter(|_| is_applied);
-        for broker in assessment.restored.difference(&restored) {
-            tracing::warn!(
-                event = "stepping_aside_undone",
-                node = %broker,
-                "a stall followed a broker's leaderships to other brokers, so the load causes it; the broker gets \
-                 its leaderships back and keeps them"
-            );
-        }
-        restored = assessment.restored;
-        if !restored.is_empty() {
-            // The load may belong to a partition that the broker had itself taken over, so all partitions return.
-            let elected = elect_preferred_leaders(node, |preferred| {
-                !assessment.aside.contains_key(&preferred)
-            });
-            // After a timeout, the election is retried at the next metadata change.
-            let _ = tokio::time::timeout(CONTROLLER_WAIT, elected).await;
-        }
-    }
-}
-
-/// While a move is being undone, makes the commits of these partitions wait for their preferred leaders. The load now
-/// saturates this node's links, so those brokers could otherwise not rejoin the ISRs and take the load back.
-pub(super) fn wait_for_restored<'a>(
-    node: &Broker,
-    image: &MetadataImage,
-    partitions: impl Iterator<Item = &'a TopicIdPartition>,
-) {
-    let restored = node.assessment.borrow().restored.clone();
-    if restored.is_empty() || BrokenVariant::RestoredLeaderNotAwaited.is_active() {
-        return;
-    }
-    for &(topic, id) in partitions {
-        let preferred = image
-            .topic_by_id(topic)
-            .and_then(|topic| topic.partition(id)?.preferred_leader());
-        if let Some(preferred) = preferred.filter(|preferred| restored.contains(preferred))
-            && let Ok(partition) = node.replicas.get(topic, id)
-        {
-            partition.wait_for_follower(preferred);
-        }
     }
 }
 
@@ -233,31 +190,4 @@ async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus
         }
     }
     true
-}
-
-/// Elects the preferred leader of each partition, if that replica is in the ISR and `is_wanted` returns true for its
-/// broker.
-pub(crate) async fn elect_preferred_leaders(node: &Broker, is_wanted: impl Fn(NodeId) -> bool) {
-    const PARTITIONS_PER_REQUEST: usize = 1000;
-    let mut partitions = Vec::new();
-    for topic in node.image().topics() {
-        let due = topic.partitions().filter(|(_, state)| {
-            state.preferred_leader().is_some_and(|preferred| {
-                state.leader != Some(preferred)
-                    && state.isr.contains(&preferred)
-                    && is_wanted(preferred)
-            })
-        });
-        partitions.extend(due.map(|(id, _)| (topic.name.to_string(), vec![id])));
-    }
-    for part in partitions.chunks(PARTITIONS_PER_REQUEST) {
-        let request = ElectLeaders {
-            kind: ElectionType::Preferred,
-            topics: Some(part.to_vec()),
-            log_ends: None,
-        };
-        if node.controller.submit(request).await.is_err() {
-            return;
-        }
-    }
 }

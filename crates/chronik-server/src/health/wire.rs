@@ -8,6 +8,7 @@
 //! waits:  recent window, window of a minute
 //! window: mean in ms u32, is stalled bool
 //! ```
+//! The throughput and the waits for commits are unused, and are sent as zeros.
 
 use bytes::Bytes;
 use chronik_replication::health::{NodeHealth, PeerWaits, Waits, Window};
@@ -27,8 +28,8 @@ pub(super) struct Report {
     pub(super) broker_epoch: Option<BrokerEpoch>,
     /// The exclusive end of the metadata log that the node has applied.
     pub(super) metadata_end: u64,
-    /// The bytes that the node sends to followers in half a second, or 0 while its commits are delayed.
-    pub(super) prompt_throughput: u64,
+    /// The rate at which the node sends to its clients.
+    pub(super) client_bytes_per_second: u64,
     pub(super) is_catching_up: bool,
     pub(super) health: NodeHealth,
 }
@@ -39,18 +40,18 @@ impl Report {
         FORMAT.encode(|w| {
             w.option(self.broker_epoch.map(BrokerEpoch::get), Writer::u64);
             w.u64(self.metadata_end);
-            w.u64(self.prompt_throughput);
+            w.u64(0);
             w.bool(self.is_catching_up);
             write_waits(w, self.health.own);
             w.list(self.health.peers.iter(), |w, (peer, waits)| {
                 w.node(*peer);
                 w.u8(waits.failure.map_or(0, |failure| failure as u8));
                 write_waits(w, waits.link);
-                write_waits(w, waits.commits);
+                write_waits(w, Waits::default());
                 w.bool(waits.is_dormant);
             });
             DiskFault::write(self.health.disk_fault, w);
-            w.u64(self.health.client_bytes_per_second);
+            w.u64(self.client_bytes_per_second);
             w.sized(|w| {
                 w.bytes
                     .extend_from_slice(&vec![0; bytes.saturating_sub(w.bytes.len())])
@@ -60,13 +61,17 @@ impl Report {
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let read_peer = |r: &mut Reader<'_>| {
+            let peer = r.node()?;
+            let failure = LinkFailure::read(r)?;
+            let link = read_waits(r)?;
+            let _commits = read_waits(r)?;
+            let is_dormant = r.bool()?;
             Ok((
-                r.node()?,
+                peer,
                 PeerWaits {
-                    failure: LinkFailure::read(r)?,
-                    link: read_waits(r)?,
-                    commits: read_waits(r)?,
-                    is_dormant: r.bool()?,
+                    failure,
+                    is_dormant,
+                    link,
                 },
             ))
         };
@@ -74,16 +79,14 @@ impl Report {
             let mut report = Self {
                 broker_epoch: r.option(Reader::u64)?.map(BrokerEpoch::new),
                 metadata_end: r.u64()?,
-                prompt_throughput: r.u64()?,
-                is_catching_up: r.bool()?,
-                health: NodeHealth {
-                    own: read_waits(r)?,
-                    peers: r.list(read_peer)?.into_iter().collect_btree(),
-                    ..NodeHealth::default()
-                },
+                ..Self::default()
             };
+            let _throughput = r.u64()?;
+            report.is_catching_up = r.bool()?;
+            report.health.own = read_waits(r)?;
+            report.health.peers = r.list(read_peer)?.into_iter().collect_btree();
             report.health.disk_fault = DiskFault::read(r)?;
-            report.health.client_bytes_per_second = r.u64()?;
+            report.client_bytes_per_second = r.u64()?;
             let _padding = r.sized()?;
             Ok(report)
         })
@@ -140,12 +143,11 @@ mod tests {
             failure: Some(LinkFailure::LargePackets),
             is_dormant: true,
             link: waits(3),
-            commits: waits(5),
         };
         let mut report = Report {
             broker_epoch: Some(BrokerEpoch::new(7)),
             metadata_end: 9,
-            prompt_throughput: 8,
+            client_bytes_per_second: 10,
             is_catching_up: true,
             health: NodeHealth {
                 own: waits(1),
@@ -154,8 +156,12 @@ mod tests {
             },
         };
         report.health.disk_fault = Some(DiskFault::SlowReads);
-        report.health.client_bytes_per_second = 10;
-        assert_eq!(report.encode(0), stored.concat());
+
+        let mut stored = stored.concat();
+        assert_eq!(Report::decode(&stored).unwrap(), report);
+        stored[18..26].fill(0);
+        stored[56..66].fill(0);
+        assert_eq!(report.encode(0), stored);
         let padded = report.encode(2000);
         assert_eq!(padded.len(), 2000);
         assert_eq!(Report::decode(&padded).unwrap(), report);

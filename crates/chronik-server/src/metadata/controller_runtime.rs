@@ -459,8 +459,6 @@ impl Runtime {
             .set_voters(voters.map(|voter| voter.member.node_id));
         self.controller
             .set_holdups(self.assessment.borrow().holdups.clone());
-        self.controller
-            .set_busy(self.assessment.borrow().busy.clone());
         let mut batch = DecisionBatch::new(&self.controller, image);
         let mut decided = Vec::new();
         let mut changes = Vec::new();

@@ -79,8 +79,6 @@ pub(crate) struct Replication {
     pub(crate) unsampled: DirtySet<TopicIdPartition>,
     pub(crate) read_threads: ReadThreads,
     pub(crate) bulk: BulkTransfers,
-    /// The peers whose links are slow, according to this node's probes.
-    pub(crate) slow_links: RwLock<Vec<NodeId>>,
     /// The throttles for replicas that are not in sync.
     pub(crate) throttles: Arc<Throttles>,
     /// Counts of ISR changes and elections.
@@ -113,7 +111,7 @@ impl Replication {
             live: RwLock::default(),
             read_threads: ReadThreads::default(),
             bulk: BulkTransfers::default(),
-            slow_links: RwLock::default(),
+
             without_fault: RwLock::default(),
             with_disk_space: RwLock::default(),
             slow: RwLock::default(),
@@ -148,11 +146,6 @@ impl Replication {
             Arc::make_mut(&mut brokers).insert(*node, *broker_epoch);
         }
         brokers
-    }
-
-    /// Whether a live broker has stepped aside, but can still store records.
-    pub(crate) fn is_aside(&self, node: NodeId) -> bool {
-        self.slow.read().contains_key(&node)
     }
 
     /// Returns all live brokers. Brokers with a full disk are included, because they keep their records and may still

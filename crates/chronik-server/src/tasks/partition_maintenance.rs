@@ -9,14 +9,15 @@
 use std::sync::Arc;
 
 use chronik_controller::{
-    ControllerRequest, ControllerResponse, MetadataImage, WantedReplicas, registry_topic,
+    ControllerRequest, ControllerResponse, ElectLeaders, ElectionType, MetadataImage,
+    WantedReplicas, registry_topic,
 };
 use chronik_raft::RaftNode;
 use chronik_settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use chronik_types::NodeId;
 
 use crate::broker::Broker;
-use crate::health::{ClusterHealth, elect_preferred_leaders};
+use crate::health::ClusterHealth;
 
 /// Runs for ever.
 pub(crate) async fn run(node: Arc<Broker>, health: Arc<ClusterHealth>, raft: RaftNode) {
@@ -33,6 +34,7 @@ pub(crate) async fn run(node: Arc<Broker>, health: Arc<ClusterHealth>, raft: Raf
 /// The number of leader balance intervals for which a broker must be stable before it gets its leaderships back. This
 /// wait applies to a broker that has failed twice.
 const STABLE_INTERVALS: u32 = 3;
+const PARTITIONS_PER_REQUEST: usize = 1000;
 
 /// Periodically moves leaderships back to the preferred replicas.
 async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
@@ -80,7 +82,27 @@ async fn balance_except(node: &Broker, relapsing: &[NodeId]) {
             "a broker has stepped aside or dropped out repeatedly; its leaderships return once it has been stable"
         );
     }
-    elect_preferred_leaders(node, |preferred| !relapsing.contains(&preferred)).await;
+    let mut partitions = Vec::new();
+    for topic in node.image().topics() {
+        let due = topic.partitions().filter(|(_, state)| {
+            state.preferred_leader().is_some_and(|preferred| {
+                state.leader != Some(preferred)
+                    && state.isr.contains(&preferred)
+                    && !relapsing.contains(&preferred)
+            })
+        });
+        partitions.extend(due.map(|(id, _)| (topic.name.to_string(), vec![id])));
+    }
+    for part in partitions.chunks(PARTITIONS_PER_REQUEST) {
+        let request = ElectLeaders {
+            kind: ElectionType::Preferred,
+            topics: Some(part.to_vec()),
+            log_ends: None,
+        };
+        if node.controller.submit(request).await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Adds replicas to a coordinator's topic when the cluster has grown.

@@ -4,12 +4,14 @@
 //! deterministic results; progress and durations go to standard error. The exit code is 0 on success, 1 after a
 //! violation, and 2 after a usage error. `sim variants` exits with 1 if a broken variant is not found.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use chronik_sim::cluster_scenario::Kind;
+use chronik_sim::liveness::comparison::{self, Class};
 use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario, parallel};
 use tracing::Level;
@@ -19,6 +21,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
                      liveness | comparison | \
                      flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] \
                      [--debug] [--only KIND] [--variant NAME]
+       sim outages [--seeds A..B] [--jobs N] [--variant NAME]
        sim variants [NAME...]
        sim probe NAME SEED
   node          one node only
@@ -41,6 +44,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   comparison    the same faults with stepping aside on and off only
   flapping      an hour in which the fault of one node comes and goes; runs only when named
   intermittent-loss  a link to the controller that loses packets at intervals; runs only when named
+  outages       run the comparison, and sum the outages; fail if a sum is higher with stepping aside on
   variants      search for the named broken variants, or all; fail if one is not found
   probe         one step of that search: print the violation by which the seed shows the variant, if it does
   --variant NAME  run the seeds with this broken variant
@@ -67,8 +71,9 @@ struct Options {
 
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1).peekable();
-    let ended = match args.next_if(|arg| ["variants", "probe"].contains(&arg.as_str())) {
+    let ended = match args.next_if(|arg| ["variants", "probe", "outages"].contains(&arg.as_str())) {
         Some(command) if command == "probe" => probe(args),
+        Some(command) if command == "outages" => parse(args).map(|options| sum_outages(&options)),
         Some(_) => search_variants(args),
         None => parse(args).map(|options| run_all(&options)),
     };
@@ -272,6 +277,42 @@ fn run_all(options: &Options) -> ExitCode {
         );
         ExitCode::FAILURE
     }
+}
+
+fn sum_outages(options: &Options) -> ExitCode {
+    let mut sums = BTreeMap::<Class, (usize, [Duration; 2])>::new();
+    let mut is_clean = true;
+    let compare = |seed| {
+        let run = || comparison::run(seed, options.level);
+        (
+            seed,
+            options
+                .variant
+                .map_or_else(run, |case| case.variant.run(run)),
+        )
+    };
+    parallel::map_in_order(
+        options.jobs,
+        options.seeds.clone(),
+        compare,
+        |(seed, compared)| {
+            if !compared.report.violations.is_empty() {
+                is_clean = false;
+                print(Scenario::Comparison.name(), seed, &compared.report, options);
+            }
+            let (count, [on, off]) = sums.entry(compared.class).or_default();
+            *count += 1;
+            *on += compared.outages[0];
+            *off += compared.outages[1];
+        },
+    );
+    for (class, (count, [on, off])) in sums {
+        println!(
+            "{class:?}: {count} seeds; outages of {on:.0?} with stepping aside, and {off:.0?} without"
+        );
+        is_clean &= on <= off;
+    }
+    ExitCode::from(u8::from(!is_clean))
 }
 
 fn run_one(options: &Options, scenario: Scenario, seed: u64) -> Report {

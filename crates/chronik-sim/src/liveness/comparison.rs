@@ -1,5 +1,6 @@
-//! Runs one schedule of faults twice, with `chronik.step.aside.enable` on and off. The run with the setting on must
-//! never be worse, within these tolerances (I23):
+//! Runs one schedule of faults twice, with `chronik.step.aside.enable` on and off (I23). With two faults, or with
+//! random packet loss, only the sum of the outages over many seeds must be no higher with the setting on. Any other run
+//! with the setting on must never be worse, within these tolerances:
 //!
 //! | measure | tolerance |
 //! |---|---|
@@ -23,9 +24,10 @@ use chronik_io::net::faults;
 use chronik_types::{NodeId, PartitionId};
 use tracing::Level;
 
+pub use super::schedule::Class;
 use super::schedule::{self, Expectation, LENGTH, Layout, Schedule};
 use super::workload::{Job, TOPIC};
-use super::{BOUND, RAFT, Run, STEP};
+use super::{BOUND, DELAY_THRESHOLD, RAFT, Run, STEP};
 use crate::machine::machine_index;
 use crate::run::Report;
 use crate::steered::{self, Nodes};
@@ -42,6 +44,7 @@ const STALL: Duration = Duration::from_secs(6);
 /// The measurements of one run.
 #[derive(Debug, Default)]
 struct Outcome {
+    class: Class,
     partitions: BTreeMap<PartitionId, PartitionOutcome>,
     /// The expectations of a known case that were not met.
     unmet: Vec<String>,
@@ -56,6 +59,8 @@ struct PartitionOutcome {
     /// The value of `alone_since` if the leader was lost while it was the only member of the ISR.
     lost_alone_since: Option<Duration>,
     longest_outage: Duration,
+    /// The sum of the gaps between acknowledged writes that are longer than [`DELAY_THRESHOLD`].
+    outages: Duration,
     writes: usize,
     /// How long the partition had fewer than two replicas that could lead, during the final period.
     time_without_redundancy: Duration,
@@ -64,9 +69,19 @@ struct PartitionOutcome {
     is_online: bool,
 }
 
-/// Runs one seed. Returns the report of the run with the setting on, with the other run's event log appended.
+/// The result of one seed.
+pub struct Comparison {
+    /// The report of the run with the setting on, with the other run's event log appended.
+    pub report: Report,
+    /// The kind of the seed's schedule.
+    pub class: Class,
+    /// The outages of all partitions, with the setting on and with it off.
+    pub outages: [Duration; 2],
+}
+
+/// Runs one seed.
 #[must_use]
-pub fn run(seed: u64, level: Level) -> Report {
+pub fn run(seed: u64, level: Level) -> Comparison {
     let (without, off) = run_once(seed, "false", level);
     let (mut report, on) = run_once(seed, "true", level);
     report.log.note(
@@ -80,12 +95,23 @@ pub fn run(seed: u64, level: Level) -> Report {
             .map(|violation| format!("with the setting off: {violation}")),
     );
     if report.violations.is_empty() {
-        let worse = compare(&on, &off).into_iter().chain(on.unmet);
-        report
-            .violations
-            .extend(worse.map(|text| format!("I23: {text}")));
+        let mut worse = on.unmet.clone();
+        if on.class == Class::OneFault {
+            worse.extend(compare(&on, &off));
+        }
+        report.violations = Vec::from_iter(worse.iter().map(|text| format!("I23: {text}")));
     }
-    report
+    let sum = |run: &Outcome| {
+        run.partitions
+            .values()
+            .map(|partition| partition.outages)
+            .sum()
+    };
+    Comparison {
+        report,
+        class: on.class,
+        outages: [sum(&on), sum(&off)],
+    }
 }
 
 fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
@@ -162,7 +188,10 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
     let began = run.nodes.elapsed();
     let epochs = run.epochs();
     let noted = run.nodes.world.recorder.noted();
-    let mut outcome = Outcome::default();
+    let mut outcome = Outcome {
+        class: schedule.class(),
+        ..Outcome::default()
+    };
     let mut killed = None;
     while run.nodes.elapsed() < began + LENGTH {
         let time = run.nodes.elapsed() - began;
@@ -222,11 +251,9 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
         partition.is_online = successes
             .last()
             .is_some_and(|at| *at + FINAL_PERIOD > began + LENGTH);
-        partition.longest_outage = times
-            .windows(2)
-            .map(|pair| pair[1] - pair[0])
-            .max()
-            .unwrap_or_default();
+        let gaps = || times.windows(2).map(|pair| pair[1] - pair[0]);
+        partition.longest_outage = gaps().max().unwrap_or_default();
+        partition.outages = gaps().filter(|gap| *gap > DELAY_THRESHOLD).sum();
     }
 
     let image = run.image();
@@ -263,11 +290,6 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
             };
             partitions(&image).all(|(_, state)| !unrelated(state) || state.isr.contains(&node))
         }
-        Expectation::StepsAside => run
-            .nodes
-            .world
-            .recorder
-            .has_noted(noted, "broker_stepped_aside"),
         Expectation::NoneAsideAtTheEnd => image.brokers().all(|broker| !broker.has_fault()),
     };
     let unmet = schedule

@@ -76,6 +76,14 @@ impl NodeFault {
         self.duty_cycle.is_none() && !matches!(self.kind, Kind::Links(LinkFault::Lossy(_), _))
     }
 
+    /// Whether a link is only lossy or narrow. The cluster then need not recover by itself.
+    pub(super) const fn only_slows_links(&self) -> bool {
+        matches!(
+            self.kind,
+            Kind::Links(LinkFault::Lossy(_) | LinkFault::Slow(_), _)
+        )
+    }
+
     /// The affected links, each as source node, destination node and fault.
     pub(super) fn links(&self) -> Vec<(NodeId, NodeId, LinkFault)> {
         let Kind::Links(fault, direction) = self.kind else {

@@ -40,7 +40,18 @@ pub(super) enum Expectation {
     /// second node.
     KeepsIsrsWithout(NodeId, NodeId),
     NoneAsideAtTheEnd,
-    StepsAside,
+}
+
+/// The kind of a schedule, which decides how its two runs are compared.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Class {
+    /// One fault or load without random packet loss. Compared seed by seed.
+    #[default]
+    OneFault,
+    /// One link fault that loses packets at random. Compared in sum.
+    RandomLoss,
+    /// Several faults. Compared in sum.
+    TwoFaults,
 }
 
 /// The parameters that are fixed before the cluster starts.
@@ -122,7 +133,7 @@ impl Schedule {
                     MovesAtMost(if seed == 1 { 0 } else { 2 }),
                     NoneAsideAtTheEnd,
                 ];
-                expectations.extend((seed != 3).then_some(FullLink));
+                expectations.extend((seed == 1).then_some(FullLink));
                 expectations
             }
             4 => {
@@ -183,7 +194,7 @@ impl Schedule {
                     from_second(0),
                     node_fault(replicas[0][0], slow, &replicas[0][1..2]),
                 ));
-                vec![resume, Expectation::StepsAside]
+                Vec::new()
             }
             13 => {
                 let kind = Kind::Links(LinkFault::NewConnectionsDropped, Direction::Both);
@@ -217,6 +228,7 @@ impl Schedule {
                     .expect("each node is second in one partition");
                 add(from_second(0), of[2], cannot_follow, all);
                 schedule.kill = Some((Duration::from_secs(20), of[0]));
+                schedule.expectations = vec![Expectation::WritesResume(Duration::ZERO)];
             }
             // The controller's disk stalls, and the other two nodes cannot open a connection to each other.
             19 => {
@@ -304,6 +316,17 @@ impl Schedule {
             zone.iter()
                 .map(|node| (span.clone(), node_fault(*node, CUT, others))),
         );
+    }
+
+    pub(super) fn class(&self) -> Class {
+        let others = usize::from(self.load.is_some()) + usize::from(self.kill.is_some());
+        match &self.faults[..] {
+            faults if faults.len() + others > 1 => Class::TwoFaults,
+            [(_, fault)] if matches!(fault.kind, Kind::Links(LinkFault::Lossy(_), _)) => {
+                Class::RandomLoss
+            }
+            _ => Class::OneFault,
+        }
     }
 
     /// The faults that are active at `time`, given that `leader` leads the first partition.

@@ -24,9 +24,15 @@ fn a_healthy_majority_makes_progress_whatever_faults_the_other_nodes_have() {
 
 #[test]
 fn stepping_aside_is_never_worse_than_doing_nothing() {
+    let mut sums = [Duration::ZERO; 2];
     for seed in seeds(comparison::KNOWN_CASES as usize, 1..=200) {
-        assert_clean("comparison", seed, &comparison::run(seed, Level::INFO));
+        let compared = comparison::run(seed, Level::INFO);
+        assert_clean("comparison", seed, &compared.report);
+        if compared.class == comparison::Class::TwoFaults {
+            sums = [0, 1].map(|index| sums[index] + compared.outages[index]);
+        }
     }
+    assert!(sums[0] < sums[1], "outages with two faults: {sums:?}");
 }
 
 #[test]

@@ -231,14 +231,13 @@ fn replay(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
             .max()
             .unwrap_or_default();
     }
-    let moves = count_events(testbed, "broker_stepped_aside")
-        + count_events(testbed, "stepping_aside_undone");
+    let moves = count_events(testbed, "broker_stepped_aside");
     let [off, on] = slowest_of_others;
     let summary = format!(
         "{moves} moves; the other leaders' slowest write took {on:.1?}, and {off:.1?} with the setting off"
     );
     require(
-        moves <= 2 && on <= off * 2 + Duration::from_secs(1),
+        moves <= 1 && on <= off * 2 + Duration::from_secs(1),
         summary.clone(),
     )?;
     require(

@@ -275,15 +275,3 @@ fn a_broker_hands_over_a_partition_whose_new_replica_cannot_fetch_from_it() {
     let leaders = ["moving", "staying"].map(|topic| world.leader_and_isr(topic).0);
     assert_eq!(leaders, [Some(2), Some(1)]);
 }
-
-#[test]
-fn a_busy_broker_keeps_its_leaderships_and_gets_only_those_that_no_other_can_take() {
-    let mut world = World::of_nodes(3);
-    world.manual("moved", &[1, 2, 3]);
-    world.manual("pair", &[1, 2]);
-    world.manual("own", &[2, 1, 3]);
-    world.controller.set_busy([node(2)].into());
-    world.status(1, ASIDE);
-    let leaders = ["moved", "pair", "own"].map(|topic| world.leader_and_isr(topic).0);
-    assert_eq!(leaders, [Some(3), Some(2), Some(2)]);
-}

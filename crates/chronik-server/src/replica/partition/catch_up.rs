@@ -44,13 +44,6 @@ impl Partition {
             .is_ok_and(|leader| next < leader.high_watermark() && !leader.waits_for(follower))
     }
 
-    /// Whether the high watermark waits for a follower. True if this node is not the leader.
-    pub(crate) fn waits_for(&self, follower: NodeId) -> bool {
-        self.lock()
-            .leader()
-            .map_or(true, |leader| leader.waits_for(follower))
-    }
-
     /// On the leader: whether a throttle limits a follower.
     pub(crate) fn is_follower_throttled(&self, follower: NodeId) -> bool {
         self.follower_throttles(follower) != ThrottleSet::NONE

@@ -156,16 +156,6 @@ impl Partition {
             .is_ok_and(|leader| leader.commits_acks_one())
     }
 
-    /// See [`Leader::wait_for`]. Does nothing for a throttled partition, whose followers are meant to lag.
-    pub(crate) fn wait_for_follower(&self, node: NodeId) {
-        let mut state = self.lock();
-        if state.throttled.is_empty()
-            && let Ok(leader) = state.leader()
-        {
-            leader.wait_for(self.replication.clock.now(), node);
-        }
-    }
-
     /// Hands the leadership to a follower that has a longer log, if this node may have lost the follower's extra
     /// records. The leadership is kept after an unclean election, because the leader's log is then expected to be
     /// shorter. Returns whether this node gives up the leadership.

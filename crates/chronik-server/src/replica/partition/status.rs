@@ -41,8 +41,6 @@ pub struct Replica {
 pub(crate) struct CommitWaits {
     /// The high watermark, if there are records above it.
     pub(crate) uncommitted_from: Option<Offset>,
-    /// Whether a write with `acks=all` is waiting for its commit.
-    pub(crate) has_waiting_writes: bool,
     pub(crate) is_under_min_isr: bool,
     pub(crate) followers: Vec<FollowerLag>,
 }
@@ -53,8 +51,6 @@ pub(crate) struct FollowerLag {
     pub(crate) time: Duration,
     /// Whether the high watermark waits for this follower.
     pub(crate) is_awaited: bool,
-    /// Whether the follower is fetching and the partition has no throttle.
-    pub(crate) can_catch_up: bool,
 }
 
 impl CommitWaits {
@@ -79,12 +75,10 @@ impl Partition {
             node,
             time,
             is_awaited: leader.waits_for(node),
-            can_catch_up: state.throttled.is_empty()
-                && state.followers.iter().any(|handle| handle.node == node),
         });
         Some(CommitWaits {
             uncommitted_from: leader.has_uncommitted().then(|| leader.high_watermark()),
-            has_waiting_writes: !state.awaiting_commit.is_empty(),
+
             is_under_min_isr: leader.isr().len() < state.rules.min_isr.0,
             followers: lags.collect(),
         })
@@ -99,8 +93,7 @@ impl Partition {
             state.isr_check_at.is_some()
         };
         let waits = self.commit_waits(now)?;
-        let is_lagging =
-            |lag: &FollowerLag| !lag.time.is_zero() && (lag.is_awaited || lag.can_catch_up);
+        let is_lagging = |lag: &FollowerLag| !lag.time.is_zero() && lag.is_awaited;
         if has_deadline && waits.followers.iter().any(is_lagging) {
             self.replication.unsampled.mark(self.key());
         }

@@ -28,7 +28,6 @@ struct Meter {
     since: Instant,
     bytes: usize,
     reached_at: Option<Instant>,
-    total: u64,
 }
 
 impl BulkTransfers {
@@ -40,19 +39,10 @@ impl BulkTransfers {
             meter.bytes = 0;
         }
         meter.bytes += bytes;
-        meter.total += bytes as u64;
+
         if meter.bytes >= BYTES_MIN {
             meter.reached_at = Some(now);
         }
-    }
-
-    /// The bytes that this node has sent to all followers since it started.
-    pub(crate) fn sent(&self) -> u64 {
-        self.0
-            .lock()
-            .range(..Transfer::CatchUp)
-            .map(|(_, meter)| meter.total)
-            .sum()
     }
 
     pub(crate) fn is_running(&self, transfer: Transfer, now: Instant) -> bool {

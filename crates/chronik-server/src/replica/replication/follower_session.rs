@@ -22,7 +22,6 @@ use bytes::Bytes;
 use chronik_replication::LeaderFetchResponse;
 use chronik_types::codec::DecodeError;
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
-use chronik_variants::BrokenVariant;
 use tokio::sync::mpsc;
 
 use self::backlog::{Backlog, Reading};
@@ -211,8 +210,6 @@ impl Session {
         self.count_message();
         let replication = self.replicas.replication();
         let followers = replication.all_live_brokers().len().saturating_sub(1);
-        self.flow.is_link_slow = replication.slow_links.read().contains(&self.follower)
-            && !BrokenVariant::BacklogFillsSlowLink.is_active();
         let confirmed = self.flow.on_request(
             now,
             request.window,

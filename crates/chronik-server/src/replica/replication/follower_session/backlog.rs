@@ -88,17 +88,8 @@ impl Session {
                     .of_new_records(throttles)
             }
         });
-        // A follower that has stepped aside does not join an ISR by catching up. On a slow link its new records
-        // therefore count as backlog too, unless the high watermark waits for them.
-        let is_aside_on_slow_link =
-            self.flow.is_link_slow && self.replicas.replication().is_aside(self.follower);
         let is_backlog = |stream: &Stream| {
-            let partition = &stream.partition;
-            if is_aside_on_slow_link {
-                stream.next < partition.log_offsets().log_end && !partition.waits_for(self.follower)
-            } else {
-                stream.may_be_behind && partition.is_backlog(self.follower, stream.next)
-            }
+            stream.may_be_behind && stream.partition.is_backlog(self.follower, stream.next)
         };
         if throttles == ThrottleSet::NONE && !self.streams.get(&index).is_some_and(is_backlog) {
             self.backlog.queue.remove(index);
@@ -115,8 +106,7 @@ impl Session {
         if backlog.queue.is_empty() || backlog.read.is_some() {
             return None;
         }
-        let bytes_max =
-            Some(self.flow.backlog_bytes_max(now)).filter(|bytes_max| *bytes_max > 0)?;
+        let bytes_max = Some(self.flow.backlog_bytes_max()).filter(|bytes_max| *bytes_max > 0)?;
         let grant = backlog.grant.map(|grant| self.flow.unused(grant));
         let allowance = |throttle| backlog.share.allowance(now, throttle, grant);
         let turn = backlog.queue.next_turn(allowance)?;

@@ -2,12 +2,10 @@
 //!
 //! A record waits behind all records that were sent before it. The window should therefore hold only as many bytes as
 //! the link carries in one round trip. To find that size, the window grows until confirmations start to take longer.
-//! The window applies separately to in-sync partitions and to backlogs. A slow link needs minutes for even the minimum
-//! window, so there the backlog in flight is limited by time while in-sync partitions use the link too.
+//! The window applies separately to in-sync partitions and to backlogs.
 //!
 //! Out of scope: detecting that the network route has become slower during a catch-up. In that case the window stays at
-//! its minimum until the link is idle. If a follower on a slow link also needs over a second for each sync, its backlog
-//! gets one batch at a time.
+//! its minimum until the link is idle.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -29,10 +27,6 @@ const IDLE_BYTES: usize = 128 << 10;
 /// The queueing delay that a window may cause. If a quarter of the idle round-trip time is longer than this value, the
 /// longer delay is allowed.
 const QUEUE_TIME: Duration = Duration::from_millis(10);
-/// The queueing delay that a backlog may cause on a slow link.
-const SLOW_QUEUE_TIME: Duration = Duration::from_secs(1);
-/// In-sync partitions count as using the link for this long after their last records were sent.
-const IN_SYNC_ACTIVE_FOR: Duration = Duration::from_secs(30);
 
 /// Records that the follower has not confirmed.
 #[derive(Clone, Copy, Debug)]
@@ -57,12 +51,6 @@ pub(super) struct Flow {
     in_sync_bytes: usize,
     backlog_bytes: usize,
     idle_round_trip: Duration,
-    /// Whether the link is slow, according to the probes. Late confirmations cannot show that, because they also wait
-    /// for the follower's disk.
-    pub(super) is_link_slow: bool,
-    /// The bytes that the link carries in [`SLOW_QUEUE_TIME`], at the rate of the last confirmed records.
-    slow_window: usize,
-    in_sync_sent_at: Option<Instant>,
 }
 
 impl Flow {
@@ -81,19 +69,11 @@ impl Flow {
 
     /// Returns the maximum bytes of backlog records in the next response. If the in-sync partitions alone could fill
     /// the link, the backlog still gets half of the link's capacity.
-    pub(super) fn backlog_bytes_max(&self, now: Instant) -> usize {
-        let is_shared = self
-            .in_sync_sent_at
-            .is_some_and(|at| now.since(at) < IN_SYNC_ACTIVE_FOR);
+    pub(super) fn backlog_bytes_max(&self) -> usize {
         match self.window {
             None => Window::BYTES_MIN,
             Some(window) if self.backlog_bytes < window.max(self.in_sync_bytes) => {
-                if self.is_link_slow && is_shared {
-                    let unused = self.slow_window.max(1).saturating_sub(self.backlog_bytes);
-                    unused.min(BACKLOG_RESPONSE_BYTES)
-                } else {
-                    BACKLOG_RESPONSE_BYTES
-                }
+                BACKLOG_RESPONSE_BYTES
             }
             Some(_) => 0,
         }
@@ -122,9 +102,7 @@ impl Flow {
         if bytes == 0 {
             return;
         }
-        if backlog.is_none() {
-            self.in_sync_sent_at = Some(now);
-        }
+
         let bytes_ahead = self.unconfirmed();
         self.sent += bytes as u64;
         *self.bytes_of(backlog) += bytes;
@@ -152,9 +130,6 @@ impl Flow {
             self.in_flight.pop_front();
             *self.bytes_of(sent.backlog) -= sent.bytes;
             round_trip = now.since(sent.sent_at);
-            let carried = (sent.bytes_ahead + sent.bytes) as u128 * SLOW_QUEUE_TIME.as_micros();
-            self.slow_window =
-                usize::try_from(carried / round_trip.as_micros().max(1)).unwrap_or(usize::MAX);
             if sent.bytes_ahead < IDLE_BYTES || round_trip < self.idle_round_trip {
                 self.idle_round_trip = round_trip;
             }
@@ -221,7 +196,7 @@ mod tests {
                 leader_limit,
             );
             while let bytes @ 1.. =
-                backlog.map_or_else(|| flow.in_sync_bytes_max(), |_| flow.backlog_bytes_max(now))
+                backlog.map_or_else(|| flow.in_sync_bytes_max(), |_| flow.backlog_bytes_max())
             {
                 flow.on_sent(now, bytes, backlog);
                 free_at = free_at.max(now) + Duration::from_micros(bytes as u64 / mb_per_s);
@@ -231,7 +206,7 @@ mod tests {
             queue = queue.max(free_at.since(now));
             in_flight = in_flight.max(flow.unconfirmed());
             assert!(
-                flow.in_sync_bytes_max() + flow.backlog_bytes_max(now) > 0,
+                flow.in_sync_bytes_max() + flow.backlog_bytes_max() > 0,
                 "in-sync records and backlogs must not block each other"
             );
         }
@@ -250,27 +225,6 @@ mod tests {
                 );
             }
         }
-    }
-
-    #[test]
-    fn a_backlog_queues_only_a_second_in_front_of_in_sync_records_on_a_slow_link() {
-        let at = |seconds: u64| Instant::from_nanos(seconds * 1_000_000_000);
-        let window = |received| {
-            Some(Window {
-                received,
-                bytes: 8 << 20,
-            })
-        };
-        let mut flow = Flow::default();
-        flow.on_sent(at(0), 40_000, None);
-        flow.on_request(at(4), window(40_000), 8 << 20);
-        assert_eq!(flow.backlog_bytes_max(at(4)), BACKLOG_RESPONSE_BYTES);
-        flow.is_link_slow = true;
-        assert_eq!(flow.backlog_bytes_max(at(4)), 10_000);
-        flow.on_sent(at(4), 16_000, BACKLOG);
-        assert_eq!(flow.backlog_bytes_max(at(4)), 0);
-        assert_eq!(flow.in_sync_bytes_max(), RESPONSE_BYTES);
-        assert_eq!(flow.backlog_bytes_max(at(30)), BACKLOG_RESPONSE_BYTES);
     }
 
     #[test]
