@@ -5,7 +5,6 @@ Run it on a quiet machine, with the Python of the client tests:
 """
 
 import json
-import os
 import subprocess
 import sys
 import tempfile
@@ -13,25 +12,10 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from pathlib import Path
-from statistics import median
 
-from groups import CHRONIK, TARGET, chronik
-from scale import pick
+from harness import CHRONIK, OTHER, TARGET, chronik, cpu_seconds, pick, run, spread, timed, wait_healthy
 
-OTHER = "127.0.0.1:19692"
 PAIRS, INTERVAL_MS, RECORDS = pick(5, 1), 5_000, pick(1_000_000, 5_000)
-
-
-def run(binary: str, address: str, line: str) -> dict:
-    done = subprocess.run([binary, *line.split(), "--json", "-b", address], stdout=subprocess.PIPE, check=True)
-    return json.loads(done.stdout)
-
-
-def timed(binary: str, address: str, line: str) -> tuple[float, dict]:
-    began = time.monotonic()
-    result = run(binary, address, line)
-    return time.monotonic() - began, result
 
 
 @contextmanager
@@ -41,19 +25,8 @@ def node(binary: str, address: str, backs_up: bool) -> Iterator[tuple[int, str]]
         url = f"file://{folder}/store"
         flags = ["--set", f"chronik.remote.url={url}", "--set", f"chronik.remote.upload.interval.ms={INTERVAL_MS}"]
         with chronik(binary, folder, address, *(flags if backs_up else [])) as process:
-            while subprocess.run([binary, "cluster", "status", "-b", address], capture_output=True).returncode:
-                time.sleep(0.1)
+            wait_healthy(binary, address)
             yield process.pid, url
-
-
-def cpu_seconds(pid: int) -> float:
-    """Including threads that have ended."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def spread(values: list[float]) -> str:
-    return f"{median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
 
 
 def cost(binary: str) -> None:

@@ -4,7 +4,6 @@ The node has a small memory budget, so that it takes a metadata snapshot for eac
 """
 
 import re
-import subprocess
 import sys
 import tempfile
 import urllib.request
@@ -13,6 +12,7 @@ from itertools import count
 from pathlib import Path
 
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition, admin
+from harness import CHRONIK, chronik
 
 
 def wait(futures: dict[str, Future]) -> None:
@@ -50,15 +50,9 @@ def measure(log: Path, metadata: Path, snapshots: int) -> None:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as work:
-        log, data = Path(work, "log"), Path(work, "data")
-        command = [sys.argv[1], "start", "--data-dir", str(data), "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"]
-        command += ["--set", f"chronik.memory.budget.bytes={8 << 20}"]
-        with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as node:
-            try:
-                measure(log, data / "metadata", int(sys.argv[2]))
-            finally:
-                node.kill()
+    budget = f"chronik.memory.budget.bytes={8 << 20}"
+    with tempfile.TemporaryDirectory() as work, chronik(sys.argv[1], work, CHRONIK, "--set", budget):
+        measure(Path(work, f"{CHRONIK}.log"), Path(work, CHRONIK, "metadata"), int(sys.argv[2]))
 
 
 if __name__ == "__main__":

@@ -23,12 +23,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import wire
-from backup import cpu_seconds, run
 from confluent_kafka import Producer
-from groups import CHRONIK, TARGET, chronik, create
+from harness import CHRONIK, TARGET, anonymous_mib, chronik, cpu_seconds, create, proc_number, run, wait_healthy
 
 HOST, PORT, TLS_PORT = "127.0.0.1", int(CHRONIK.split(":")[1]), 19593
-MANY_CORES = {"TOKIO_WORKER_THREADS": "32", "MALLOC_ARENA_MAX": "256"}
+MANY_CORES = ["TOKIO_WORKER_THREADS=32", "MALLOC_ARENA_MAX=256"]
 
 
 @dataclass
@@ -36,14 +35,11 @@ class Node:
     pid: int
     folder: Path
 
-    def number(self, file: str, name: str) -> int:
-        return int(re.findall(rf"^{name}:\s*(\d+)", Path(f"/proc/{self.pid}/{file}").read_text(), re.MULTILINE)[0])
-
     def mib(self) -> float:
-        return self.number("status", "RssAnon") / 1024
+        return anonymous_mib(self.pid)
 
     def log(self) -> str:
-        return (self.folder / "log").read_text()
+        return (self.folder / f"{CHRONIK}.log").read_text()
 
 
 @contextmanager
@@ -58,13 +54,10 @@ def limited(binary: str, mib: int) -> Iterator[Node]:
         stack.callback(cgroup.rmdir)
         (cgroup / "memory.limit_in_bytes").write_text(str(mib << 20))
         subprocess.run([binary, "tls", "init", "--dir", folder, "--host", HOST], check=True, capture_output=True)
-        command = [binary, "start", f"--data-dir={folder}/data", "--http=", f"--listen=PLAINTEXT={CHRONIK}",
-                   f"--listen=SSL={HOST}:{TLS_PORT}", f"--set=ssl.keystore.location={folder}/node-{HOST}.pem"]
-        process = subprocess.Popen(["sh", "-c", 'echo $$ >"$0"; exec "$@"', cgroup / "cgroup.procs", *command],
-                                   env=os.environ | MANY_CORES, stderr=stack.enter_context(open(folder / "log", "w")))
-        stack.callback(process.wait)
-        stack.callback(process.kill)
-        run(binary, CHRONIK, "cluster status --wait-healthy 30s")
+        flags = ["--http=", f"--listen=SSL={HOST}:{TLS_PORT}", f"--set=ssl.keystore.location={folder}/node-{HOST}.pem"]
+        wrapper = ["env", *MANY_CORES, "sh", "-c", 'echo $$ >"$0"; exec "$@"', f"{cgroup}/cgroup.procs"]
+        process = stack.enter_context(chronik(binary, str(folder), CHRONIK, *flags, wrapper=wrapper))
+        wait_healthy(binary, CHRONIK)
         yield Node(process.pid, folder)
         assert process.poll() is None, "the node has ended"
 
@@ -89,16 +82,16 @@ def compact(binary: str, keys: int, mib: int) -> None:
         script = r'BEGIN { for (i = 0; i < 2 * n; i++) printf "%09d:%010d\n", i < n ? i : int(rand() * n) % n, i }'
         with subprocess.Popen(["awk", "-v", f"n={keys}", script], stdout=subprocess.PIPE) as records:
             subprocess.run(produce, stdin=records.stdout, check=True)
-        size = sum(file.stat().st_size for file in node.folder.glob("data/table-0/*.log"))
+        size = sum(file.stat().st_size for file in node.folder.glob("*/table-0/*.log"))
         run(binary, CHRONIK, "config set --topic table segment.ms=1")
         subprocess.run(produce, input=b"last:1\n", check=True)
         time.sleep(1)
-        cpu, written, peak = cpu_seconds(node.pid), node.number("io", "wchar"), 0.0
+        cpu, written, peak = cpu_seconds(node.pid), proc_number(node.pid, "io", "wchar"), 0.0
         run(binary, CHRONIK, "config set --topic table cleanup.policy=compact min.cleanable.dirty.ratio=0 --yes")
         while f"upto={2 * keys} " not in node.log():
             peak = max(peak, node.mib())
             time.sleep(0.1)
-        cpu, written = cpu_seconds(node.pid) - cpu, node.number("io", "wchar") - written
+        cpu, written = cpu_seconds(node.pid) - cpu, proc_number(node.pid, "io", "wchar") - written
         left = subprocess.check_output(["kcat", "-Cqe", "-b", CHRONIK, "-t", "table", "-f.",
                                         "-Xqueued.min.messages=5000000"])
         assert len(left) == keys + 1, f"{len(left)} records are left"

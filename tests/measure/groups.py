@@ -6,62 +6,23 @@ Run it on a quiet machine after `cargo xtask setup`, with the Python of the clie
 
 import heapq
 import os
-import re
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
+from contextlib import ExitStack
 from statistics import median
 
 import wire
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
-from scale import pick
+from harness import CHRONIK, HERE, KAFKA, TARGET, chronik, create, kafka, pick, wait_healthy
 
-HERE = Path(__file__).resolve().parent
-TARGET = HERE.parent.parent / "target"
-KAFKA, CHRONIK = "127.0.0.1:19492", "127.0.0.1:19592"
 RECORDS, SHARE_MEMBERS, WARM_UP, ROUNDS = pick(2_000_000, 5_000), pick(16, 2), pick(3, 0), pick(3, 1)
 MEMBERS, PARTITIONS = pick(1_000, 5), pick(10_000, 20)
 # The pause of clients between two attempts to find a coordinator.
 BACKOFF = 0.1
-
-
-@contextmanager
-def kafka(folder: str) -> Iterator[int]:
-    xtask = [str(TARGET / "debug" / "xtask"), "kafka"]
-    start = [*xtask, "start", "--dir", f"{folder}/kafka", "--port", KAFKA.split(":")[1], "--heap", "1g"]
-    started = subprocess.run(start, check=True, capture_output=True, text=True)
-    try:
-        yield int(re.findall(r"pid (\d+)", started.stdout)[0])
-    finally:
-        subprocess.run([*xtask, "stop", "--dir", f"{folder}/kafka"], check=True)
-
-
-@contextmanager
-def chronik(binary: str, folder: str, address: str, *flags: str) -> Iterator[subprocess.Popen[bytes]]:
-    command = [binary, "start", "--data-dir", f"{folder}/{address}", "--listen", address, "--http", "127.0.0.1:0"]
-    command += flags
-    with open(f"{folder}/{address}.log", "ab") as log:
-        node = subprocess.Popen(command, stdout=log, stderr=log)
-    try:
-        yield node
-    finally:
-        node.kill()
-        node.wait()
-
-
-def create(address: str, topic: str, partitions: int, replicas: int = 1) -> None:
-    admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
-    # Kafka creates fewer than 10,000 partitions per request.
-    created = admin.create_topics([NewTopic(topic, min(partitions, 5_000), replicas)], request_timeout=120)
-    created[topic].result()
-    if partitions > 5_000:
-        admin.create_partitions([NewPartitions(topic, partitions)], request_timeout=120)[topic].result()
 
 
 def share(pids: dict[str, int]) -> None:
@@ -184,12 +145,8 @@ def failover(binary: str, folder: str) -> None:
             flags = ["--node-id", str(addresses.index(address) + 1), "--voters", voters]
             return stack.enter_context(chronik(binary, folder, address, *flags))
 
-        def wait_healthy() -> None:
-            status = [binary, "cluster", "status", "--bootstrap", addresses[0], "--wait-healthy", "60s"]
-            subprocess.run(status, check=True, stdout=subprocess.DEVNULL)
-
         nodes = {address: start(address) for address in addresses}
-        wait_healthy()
+        wait_healthy(binary, addresses[0])
         create(addresses[0], "t", 3, 3)
         times: dict[str, list[float]] = {kind: [] for kind in kinds}
         for kind in list(kinds) * ROUNDS:
@@ -200,7 +157,7 @@ def failover(binary: str, folder: str) -> None:
             times[kind].append(round(time.monotonic() - begun, 2))
             nodes[killed].wait()
             nodes[killed] = start(killed)
-            wait_healthy()
+            wait_healthy(binary, addresses[0])
         print(f"failover, seconds from kill -9 to the next accepted heartbeat: {times}", flush=True)
 
 

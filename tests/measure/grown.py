@@ -4,19 +4,16 @@ Run it on a quiet machine, with the Python of the client tests. It makes a netwo
     target/clients/venv/bin/python tests/measure/grown.py target/release/chronik [PART...] [--beside BINARY]
 """
 
-import re
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from backup import run, timed
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from groups import TARGET, create
+from harness import TARGET, anonymous_mib, create, pick, run, timed
 from nodes import ADDRESS, Cluster, Figures, QuietProducer, librdkafka, main, use_loopback
-from scale import pick
 
 TOPIC_PARTITIONS = pick(1_000, 10)
 
@@ -71,8 +68,7 @@ def maintenance(binary: str) -> Figures:
                 figures[f"seconds for node {id}"], _ = timed(binary, ADDRESS, f"cluster maintenance {id} on")
                 run(binary, ADDRESS, f"cluster maintenance {id} off")
                 time.sleep(pick(2, 0))
-        memory = [Path(f"/proc/{node.pid}/status").read_text() for node in nodes.nodes]
-        figures["MiB"] = max(int(re.findall(r"RssAnon:\s+(\d+)", status)[0]) for status in memory) / 1024
+        figures["MiB"] = max(anonymous_mib(node.pid) for node in nodes.nodes)
     return figures | {"pause ms": quiet.millis(100)}
 
 

@@ -11,14 +11,11 @@ import subprocess
 import time
 from collections import Counter
 from collections.abc import Iterable
-from pathlib import Path
 
-from backup import run
 from confluent_kafka import Producer
-from groups import HERE, TARGET, create
 from grown import cluster
+from harness import HERE, TARGET, anonymous_mib, create, pick, run
 from nodes import ADDRESS, Figures, main
-from scale import pick
 
 KEYS, JOBS, MEMBERS = pick(1_000, 50), pick(60_000, 2_000), pick(32, 2)
 WARM_UP_SECONDS, SECONDS = pick(12, 0), pick(8, 1)
@@ -135,8 +132,7 @@ def failed(binary: str) -> Figures:
     with cluster(binary) as nodes:
 
         def heap() -> float:
-            statuses = [Path(f"/proc/{node.pid}/status").read_text() for node in nodes.nodes]
-            return sum(int(status.split("RssAnon:")[1].split()[0]) for status in statuses) / 1024
+            return sum(anonymous_mib(node.pid) for node in nodes.nodes)
 
         def timed(line: str) -> float:
             began = time.monotonic()

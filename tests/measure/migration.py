@@ -15,8 +15,7 @@ from statistics import median
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from groups import CHRONIK, KAFKA, TARGET, chronik, create, kafka
-from scale import pick
+from harness import CHRONIK, KAFKA, TARGET, chronik, create, kafka, pick
 
 VALUE = b"x" * 1000
 RECORDS, PARTITIONS, PAIRS = pick(1_000_000, 5_000), 4, pick(5, 1)

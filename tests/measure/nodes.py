@@ -14,11 +14,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 
-from backup import run, spread
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 from delay_line import FAR, NEAR
-from groups import HERE, TARGET, chronik, create
-from scale import pick
+from harness import HERE, TARGET, chronik, cpu_seconds, create, pick, spread, wait_healthy
 
 ADDRESS, SECONDS = f"{NEAR}:9001", pick(6, 1)
 # Partitions, and the words for Steady.java.
@@ -28,11 +26,6 @@ LOADS = {
     "no-linger": (12, "producers=4 rate=100 members=2 linger.ms=0"),
 }
 Figures = dict[str, float]
-
-
-def cpu_clock(pid: int) -> int:
-    """The id that clock_getcpuclockid(3) returns on Linux."""
-    return ~pid << 3 | 2
 
 
 def kernel_worker_seconds() -> dict[str, float]:
@@ -61,10 +54,10 @@ class Cluster:
         return self.running.enter_context(chronik(self.binary, self.folder, f"{NEAR}:900{id}", *flags.split()))
 
     def wait_healthy(self) -> None:
-        run(self.binary, ADDRESS, "cluster status --wait-healthy 60s")
+        wait_healthy(self.binary, ADDRESS)
 
     def cpu(self) -> float:
-        return sum(time.clock_gettime(cpu_clock(node.pid)) for node in self.nodes)
+        return sum(cpu_seconds(node.pid) for node in self.nodes)
 
     @contextmanager
     def count_cores(self) -> Iterator[Figures]:

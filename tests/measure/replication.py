@@ -14,9 +14,8 @@ from pathlib import Path
 
 from confluent_kafka import KafkaError, Message, Producer
 from delay_line import DelayLine
-from groups import TARGET, create
+from harness import TARGET, create, pick
 from nodes import ADDRESS, LOADS, Cluster, Figures, librdkafka, main
-from scale import pick
 
 RECORDS = pick(500_000, 5_000)
 SEND_BUFFER = Path("/proc/sys/net/ipv4/tcp_wmem")

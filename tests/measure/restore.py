@@ -12,12 +12,10 @@ import tempfile
 import time
 from contextlib import ExitStack
 
-from backup import OTHER, run, spread
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from groups import CHRONIK, TARGET, chronik
-from scale import pick
-from tiering import start_store, until
+from harness import CHRONIK, OTHER, TARGET, chronik, pick, run, spread, until
+from tiering import start_store
 
 RECORDS, TOPICS, ROUNDS = pick(1 << 20, 5_000), pick(2_000, 10), pick(3, 1)
 

@@ -8,7 +8,6 @@ import decimal
 import io
 import json
 import random
-import re
 import struct
 import sys
 import tempfile
@@ -20,12 +19,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import fastavro
-from backup import cpu_seconds, run, spread
 from confluent_kafka import Producer
 from confluent_kafka import schema_registry as sr
-from groups import CHRONIK, TARGET, chronik, create
-from scale import pick
-from tiering import start_store, until
+from harness import CHRONIK, TARGET, anonymous_mib, chronik, cpu_seconds, create, pick, run, spread, until
+from tiering import start_store
 
 REGISTRY = "127.0.0.1:19705"
 SAMPLES, ROUNDS, PAIRS, TABLES, COMMITS = pick(200_000, 1_000), pick(3, 1), 9, 100, 10_000
@@ -65,7 +62,7 @@ class Node:
         return [table["rows"] for table in self.run("table status")["tables"]]
 
     def anonymous_mib(self) -> float:
-        return int(re.findall(r"RssAnon:\s+(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) / 1024
+        return anonymous_mib(self.pid)
 
     def peak_until(self, rows: list[int]) -> float:
         peak = 0.0

@@ -14,13 +14,10 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from backup import OTHER, run, spread
-from groups import CHRONIK, TARGET, chronik
-from scale import IS_BRIEF, pick
+from harness import CHRONIK, IS_BRIEF, OTHER, TARGET, chronik, pick, run, spread, until
 
 MINIO, PROXY, HTTP = ("127.0.0.1", 19700), ("127.0.0.1", 19701), "127.0.0.1:19702"
 DELAY, RECORDS, RECORD_BYTES = 0.05, pick(2 << 20, 10_000), 1024
@@ -51,14 +48,6 @@ def serve_delayed() -> None:
     listener = socket.create_server(PROXY, backlog=1024)
     while True:
         threading.Thread(target=forward, args=[listener.accept()[0]], daemon=True).start()
-
-
-def until(is_so: Callable[[], object]) -> None:
-    while True:
-        with suppress(OSError, subprocess.CalledProcessError):
-            if is_so():
-                return
-        time.sleep(0.2)
 
 
 def gets() -> float:

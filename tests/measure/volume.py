@@ -15,12 +15,10 @@ from contextlib import ExitStack, contextmanager
 from functools import cache
 from pathlib import Path
 
-from backup import run
 from confluent_kafka.admin import AdminClient, NewTopic
 from delay_line import NEAR
-from groups import HERE, TARGET, create
+from harness import HERE, TARGET, create, pick, run
 from nodes import ADDRESS, LOADS, SECONDS, Cluster, Figures, QuietProducer, librdkafka, main, use_loopback
-from scale import pick
 
 BUSY_LOADS = {f"{rate} a second": (12, f"producers=20 rate={rate} members=2 linger.ms=0") for rate in [500, 1000]}
 BACKLOG_RECORDS, BULK_RECORDS = pick(400_000, 5_000), pick(500_000, 5_000)
