@@ -25,6 +25,25 @@ impl Code {
     }
 }
 
+/// The findings that show that a node is down or unhealthy.
+pub(crate) const OF_UNHEALTHY_NODE: &[&Code] = &[NODE_DOWN, NODE_UNHEALTHY, NO_CONTROLLER];
+/// The findings that send no alert beside one of [`OF_UNHEALTHY_NODE`].
+pub(crate) const CAUSED_BY_UNHEALTHY_NODE: &[&Code] = &[PARTITIONS_UNDER_REPLICATED];
+/// The findings whose consequences may appear one round later.
+pub(crate) const LEADING: &[&Code] = &[NODE_DOWN];
+/// The findings that follow each other when a group is abandoned.
+pub(crate) const OF_ABANDONED_GROUP: &[&Code] = &[
+    GROUP_STOPPED,
+    RECORDS_AT_RISK,
+    RECORDS_LOST,
+    OFFSETS_EXPIRING,
+    OFFSETS_EXPIRED,
+];
+/// The findings that tell an operator that a group has stopped.
+pub(crate) const OF_STOPPED_GROUP: &[&Code] = &[GROUP_STOPPED];
+/// The findings that show that a group has no members.
+pub(crate) const OF_IDLE_GROUP: &[&Code] = &[GROUP_STOPPED, OFFSETS_EXPIRING, OFFSETS_EXPIRED];
+
 pub fn by_name(name: &str) -> Option<&'static Code> {
     ALL.iter().copied().find(|code| code.name == name)
 }

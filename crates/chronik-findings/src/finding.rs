@@ -154,6 +154,10 @@ impl Finding {
         self.code == code.name
     }
 
+    pub(crate) fn is_any(&self, codes: &[&Code]) -> bool {
+        codes.iter().any(|code| self.is(code))
+    }
+
     pub fn is_about_security(&self) -> bool {
         code::by_name(&self.code).is_some_and(Code::is_about_security)
     }

@@ -1,8 +1,5 @@
 //! Tracks the open findings, and which of them have been sent to the alert receiver.
 //!
-//! ```text
-//! pending ─► confirmed ─► announced ─► ended ─► closed
-//! ```
 //! A finding is confirmed once it has lasted for its delay, and has ended once it has been absent for four rounds. It
 //! is announced when its start has been sent, and closed when its end has been sent. The `noise` module holds back
 //! messages that would only repeat earlier ones.
@@ -12,6 +9,7 @@
 //! sends alerts, because a duplicate alert is better than a missing one.
 
 mod noise;
+mod state;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +18,7 @@ use chronik_types::words::matches_pattern;
 use serde::{Deserialize, Serialize};
 
 use self::noise::History;
+pub use self::state::State;
 use crate::finding::PER_CODE_MAX;
 use crate::{Finding, Now, Severity, Subject, code, combine};
 
@@ -90,10 +89,8 @@ pub struct AlertStatus {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entry {
     pub finding: Finding,
-    pub ended_ms: Option<i64>,
-    /// The worst severity that was sent to the receiver. It is reset to `None` once the end of the finding has been
-    /// sent.
-    pub announced: Option<Severity>,
+    #[serde(flatten)]
+    pub state: State,
     /// The code of another alert that is still open for the same subject. The message about the end of this finding
     /// mentions it.
     #[serde(skip)]
@@ -104,22 +101,25 @@ pub struct Entry {
     /// The key of the receiver's incident that this finding belongs to, if the receiver keeps incidents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
-    /// Whether the finding's start is not sent, because it would repeat an earlier alert.
-    #[serde(default)]
-    pub is_held: bool,
-    /// Whether this entry was evicted because its code has too many newer findings. The eviction resolves the alert in
-    /// PagerDuty and Alertmanager, and sends no chat message.
-    #[serde(default)]
-    pub(crate) is_displaced: bool,
-    /// The worst severity that has lasted long enough to be confirmed. The finding's code defines the required delay.
-    pub(crate) confirmed: Option<Severity>,
-    is_closed: bool,
     seen: u32,
     missed: u32,
     round: u64,
 }
 
 impl Entry {
+    pub(crate) const fn new(finding: Finding, state: State, round: u64) -> Self {
+        Self {
+            finding,
+            state,
+            still_open: None,
+            quiet_ms: None,
+            incident: None,
+            seen: 0,
+            missed: 0,
+            round,
+        }
+    }
+
     fn delay(&self) -> Option<u32> {
         code::by_name(&self.finding.code).map_or(Some(END_AFTER_ROUNDS), |code| code.delay)
     }
@@ -127,16 +127,19 @@ impl Entry {
     fn is_alert(&self) -> bool {
         self.delay().is_some()
             && self
-                .confirmed
+                .state
+                .confirmed()
                 .is_some_and(|severity| severity < Severity::Note)
     }
 
     fn awaits_confirmation(&self, early: u32) -> bool {
-        self.missed == 0
+        self.state.is_open()
+            && self.missed == 0
             && self.seen > 0
             && self.seen + early > self.delay().unwrap_or(END_AFTER_ROUNDS)
             && self
-                .confirmed
+                .state
+                .confirmed()
                 .is_none_or(|known| self.finding.severity < known)
     }
 }
@@ -171,20 +174,22 @@ impl Ledger {
     ) -> Changes {
         let now_ms = now.ms;
         self.round += 1;
-        let has_unhealthy_node = findings.iter().any(|finding| {
-            finding.is(code::NODE_DOWN)
-                || finding.is(code::NODE_UNHEALTHY)
-                || finding.is(code::NO_CONTROLLER)
-        });
+        let has_unhealthy_node = findings
+            .iter()
+            .any(|finding| finding.is_any(code::OF_UNHEALTHY_NODE));
         let mut found: BTreeMap<_, _> = combine(findings)
             .into_iter()
             .map(|finding| (finding.key(), finding))
             .collect();
         self.add_entries(now_ms, &found);
         let mut changes = Changes::default();
-        for entry in self.entries.iter_mut().filter(|entry| !entry.is_closed) {
+        for entry in self
+            .entries
+            .iter_mut()
+            .filter(|entry| !entry.state.is_closed())
+        {
             entry.round = self.round;
-            if entry.is_displaced {
+            if entry.state.is_displaced() {
                 continue;
             }
             // An alert ends when its severity drops to a note.
@@ -194,7 +199,7 @@ impl Ledger {
             {
                 Some(finding) => {
                     let is_consequence =
-                        has_unhealthy_node && finding.is(code::PARTITIONS_UNDER_REPLICATED);
+                        has_unhealthy_node && finding.is_any(code::CAUSED_BY_UNHEALTHY_NODE);
                     let lasted = if finding.severity < entry.finding.severity {
                         1
                     } else {
@@ -202,46 +207,45 @@ impl Ledger {
                     };
                     entry.seen = if is_consequence { 0 } else { lasted };
                     entry.missed = 0;
-                    entry.ended_ms = None;
+                    entry.state.see();
                     entry.finding = Finding {
                         since_ms: entry.finding.since_ms,
                         ..finding
                     };
                 }
-                None if entry.ended_ms.is_some()
-                    || (entry.confirmed.is_some() && !was_checked(&entry.finding)) => {}
+                None if !entry.state.is_open()
+                    || (entry.state.confirmed().is_some() && !was_checked(&entry.finding)) => {}
                 None => {
                     // A miss decrements `seen` instead of resetting it, so that a fault that appears in most rounds is
                     // eventually confirmed.
                     entry.seen = entry.seen.saturating_sub(1);
                     entry.missed += 1;
                     if entry.missed >= END_AFTER_ROUNDS {
-                        entry.ended_ms = Some(now_ms);
                         self.history.note_end(now, entry);
                         changes
                             .ended
-                            .extend(entry.confirmed.map(|_| entry.finding.clone()));
+                            .extend(entry.state.confirmed().map(|_| entry.finding.clone()));
+                        entry.state.end(now_ms);
                     }
                 }
             }
             let is_muted = is_muted(&self.mutes, now_ms, &entry.finding);
-            entry.is_closed = entry.ended_ms.is_some()
-                && entry.announced.is_none()
-                && (!entry.is_alert() || is_muted || entry.is_held);
+            if entry.state.announced().is_none() && (!entry.is_alert() || is_muted) {
+                entry.state.close();
+            }
         }
-        // When a node goes down, the findings that this causes may appear one round later. In the round that confirms
-        // `NODE_DOWN`, other findings are therefore confirmed one round early, so that all are sent in the same
-        // message.
+        // In the round that confirms a leading finding, the others are confirmed one round early, so that all are sent
+        // in the same message.
         let early = self
             .entries
             .iter()
-            .any(|entry| entry.finding.is(code::NODE_DOWN) && entry.awaits_confirmation(0));
+            .any(|entry| entry.finding.is_any(code::LEADING) && entry.awaits_confirmation(0));
         for entry in self
             .entries
             .iter_mut()
             .filter(|entry| entry.awaits_confirmation(early.into()))
         {
-            entry.confirmed = Some(entry.finding.severity);
+            entry.state.confirm(entry.finding.severity);
             changes.started.push(entry.finding.clone());
         }
         self.hold_back_repetitions(now);
@@ -253,19 +257,10 @@ impl Ledger {
     /// Adds an entry for each new finding. If a code then has too many entries, the oldest are displaced, so that old
     /// findings never keep a new one from being sent.
     fn add_entries(&mut self, now_ms: i64, found: &BTreeMap<(String, Subject), Finding>) {
-        let open = self.entries.iter().filter(|entry| !entry.is_closed);
-        let mut candidates: Vec<_> = open.map(|entry| (&entry.finding, false)).collect();
-        let known: BTreeSet<_> = candidates
-            .iter()
-            .map(|(finding, _)| finding.key())
-            .collect();
-        let leaving = self
-            .entries
-            .iter()
-            .filter(|entry| entry.is_displaced)
-            .map(|entry| entry.finding.key());
-        let leaving: BTreeSet<_> = leaving.collect();
-        candidates.retain(|(finding, _)| !leaving.contains(&finding.key()));
+        let known = self.entries.iter().filter(|entry| !entry.state.is_closed());
+        let staying = known.clone().filter(|entry| !entry.state.is_displaced());
+        let mut candidates: Vec<_> = staying.map(|entry| (&entry.finding, false)).collect();
+        let known: BTreeSet<_> = known.map(|entry| entry.finding.key()).collect();
         candidates.extend(
             found
                 .iter()
@@ -293,43 +288,24 @@ impl Ledger {
             .iter_mut()
             .filter(|entry| displaced.contains(&entry.finding.key()))
         {
-            entry.ended_ms = Some(now_ms);
-            entry.is_displaced = true;
-            entry.is_closed = entry.announced.is_none();
+            entry.state.displace(now_ms);
             entry.round = self.round;
         }
-        self.entries
-            .extend(added.into_values().map(|finding| Entry {
-                finding: Finding {
-                    since_ms: finding.since_ms.or(Some(now_ms)),
-                    ..finding
-                },
-                ended_ms: None,
-                announced: None,
-                still_open: None,
-                quiet_ms: None,
-                incident: None,
-                is_held: false,
-                is_displaced: false,
-                confirmed: None,
-                is_closed: false,
-                seen: 0,
-                missed: 0,
-                round: self.round,
-            }));
+        self.entries.extend(added.into_values().map(|mut finding| {
+            finding.since_ms.get_or_insert(now_ms);
+            Entry::new(finding, State::Pending, self.round)
+        }));
     }
 
     fn hold_back_repetitions(&mut self, now: Now) {
         let at_limit = noise::groups_at_alert_limit(now, self.announced());
-        for entry in self
-            .entries
-            .iter_mut()
-            .filter(|entry| entry.ended_ms.is_none())
-        {
-            entry.is_held = entry.announced.is_none()
-                && (self.history.is_repetition(now, entry)
-                    || (noise::is_about_abandoned_group(&entry.finding)
-                        && at_limit.contains(&entry.finding.subject)));
+        for entry in &mut self.entries {
+            if let State::Confirmed { severity, .. } = entry.state {
+                let is_held = self.history.is_repetition(now, entry)
+                    || (entry.finding.is_any(code::OF_ABANDONED_GROUP)
+                        && at_limit.contains(&entry.finding.subject));
+                entry.state = State::Confirmed { severity, is_held };
+            }
         }
     }
 
@@ -345,14 +321,14 @@ impl Ledger {
     /// Forgets the findings that no receiver has heard of.
     pub fn forget_unsent(&mut self) {
         self.entries
-            .retain(|entry| entry.is_closed || entry.announced.is_some());
+            .retain(|entry| entry.state.is_closed() || entry.state.announced().is_some());
     }
 
     /// Merges another node's ledger into this one, keeping the newer version of each entry and mute.
     pub fn merge(&mut self, now_ms: i64, other: Self) {
         let mut entries = BTreeMap::<_, Entry>::new();
         for entry in self.entries.drain(..).chain(other.entries) {
-            let age = |entry: &Entry| (entry.round, entry.announced.is_some());
+            let age = |entry: &Entry| (entry.round, entry.state.announced().is_some());
             if entries
                 .get(&entry.finding.key())
                 .is_none_or(|known| age(known) < age(&entry))
@@ -433,15 +409,15 @@ impl Ledger {
     pub fn unsent(&self, now: Now) -> Vec<Entry> {
         let idle_groups = noise::idle_groups(self.open());
         let is_unsent = |entry: &&Entry| {
-            let is_due = if entry.ended_ms.is_some() {
-                !(noise::is_about_abandoned_group(&entry.finding)
+            let is_due = if !entry.state.is_open() {
+                !(entry.finding.is_any(code::OF_ABANDONED_GROUP)
                     && idle_groups.contains(&entry.finding.subject))
             } else {
-                entry.announced != entry.confirmed
-                    && !entry.is_held
+                entry.state.announced() != entry.state.confirmed()
+                    && !entry.state.is_held()
                     && !is_muted(&self.mutes, now.ms, &entry.finding)
             };
-            !entry.is_closed && entry.is_alert() && is_due
+            entry.is_alert() && is_due
         };
         let unsent: Vec<_> = self.entries.iter().filter(is_unsent).collect();
         if unsent
@@ -473,9 +449,9 @@ impl Ledger {
         for entry in &mut self.entries {
             if let Some(sent) = sent.get(&entry.finding.key()) {
                 self.history.note_message(now, sent);
-                entry.announced = sent.confirmed.filter(|_| sent.ended_ms.is_none());
-                entry.incident = sent.incident.clone().filter(|_| sent.ended_ms.is_none());
-                entry.is_closed = sent.ended_ms.is_some() && entry.ended_ms.is_some();
+                entry.state.mark_sent(sent.state);
+                entry.incident = sent.incident.clone().filter(|_| sent.state.is_open());
+
                 entry.round = self.round;
             }
         }
@@ -485,25 +461,25 @@ impl Ledger {
     pub fn announced(&self) -> impl Iterator<Item = &Entry> {
         self.entries
             .iter()
-            .filter(|entry| entry.announced.is_some())
+            .filter(|entry| entry.state.announced().is_some())
     }
 
     /// Closes the ended entries without sending a message, for a node that has no receiver.
     pub fn close_ended(&mut self) {
         for entry in &mut self.entries {
-            entry.is_closed = entry.ended_ms.is_some();
+            entry.state.close();
         }
     }
 
     /// The entries that have not ended.
     pub fn open(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| entry.ended_ms.is_none())
+        self.entries.iter().filter(|entry| entry.state.is_open())
     }
 
     /// The open findings that have lasted for their delay.
     pub fn confirmed(&self) -> impl Iterator<Item = &Finding> {
         self.open()
-            .filter(|entry| entry.confirmed.is_some())
+            .filter(|entry| entry.state.confirmed().is_some())
             .map(|entry| &entry.finding)
     }
 
@@ -517,14 +493,9 @@ impl Ledger {
         let entries = self
             .entries
             .iter()
-            .filter(|entry| entry.confirmed.is_some() && !entry.is_closed);
+            .filter(|entry| entry.state.confirmed().is_some());
         let entries: BTreeMap<_, _> = entries
-            .map(|entry| {
-                (
-                    entry.finding.key(),
-                    (entry.confirmed, entry.announced, entry.ended_ms),
-                )
-            })
+            .map(|entry| (entry.finding.key(), entry.state))
             .collect();
         (entries, self.mutes.clone())
     }

@@ -164,8 +164,9 @@ impl Sender<'_> {
             Format::PagerDuty => pagerduty::requests(self, unsent, announced),
             Format::Alertmanager => Vec::from_iter(alertmanager::request(self, unsent, announced)),
             _ => {
-                let (displaced, mut entries): (Vec<_>, Vec<_>) =
-                    unsent.into_iter().partition(|entry| entry.is_displaced);
+                let (displaced, mut entries): (Vec<_>, Vec<_>) = unsent
+                    .into_iter()
+                    .partition(|entry| entry.state.is_displaced());
                 let message = (!entries.is_empty()).then(|| self.message(&mut entries));
                 entries.extend(displaced);
                 Vec::from_iter((!entries.is_empty()).then_some(Request { message, entries }))
@@ -178,11 +179,11 @@ impl Sender<'_> {
     /// code's entries are removed from `entries`, to be sent in the next message.
     fn message(&self, entries: &mut Vec<Entry>) -> Message {
         const FRAME_BYTES: usize = 250;
-        entries.sort_by_key(|entry| (entry.ended_ms.is_some(), entry.finding.severity));
+        entries.sort_by_key(|entry| (!entry.state.is_open(), entry.finding.severity));
         let mut bytes_left = self.bytes_max - FRAME_BYTES;
         let mut lines = BTreeMap::new();
         let mut shown = BTreeMap::new();
-        let kind = |entry: &Entry| (entry.finding.code.clone(), entry.ended_ms.is_some());
+        let kind = |entry: &Entry| (entry.finding.code.clone(), !entry.state.is_open());
         for is_first_pass in [true, false] {
             for (index, entry) in entries.iter().enumerate() {
                 if shown.get(&kind(entry)) == (!is_first_pass).then_some(&true)
@@ -209,7 +210,7 @@ impl Sender<'_> {
                 entries.len() - lines.len()
             );
         }
-        let is_firing = entries.iter().any(|entry| entry.ended_ms.is_none());
+        let is_firing = entries.iter().any(|entry| entry.state.is_open());
         self.wrap(&text, status(is_firing), entries)
     }
 
@@ -233,7 +234,7 @@ impl Sender<'_> {
         let body = match self.format {
             Format::Ntfy => {
                 let is_urgent = entries.iter().any(|entry| {
-                    entry.ended_ms.is_none() && entry.finding.severity == Severity::Problem
+                    entry.state.is_open() && entry.finding.severity == Severity::Problem
                 });
                 let headers = vec![
                     ("Content-Type", "text/plain; charset=utf-8"),
@@ -250,8 +251,8 @@ impl Sender<'_> {
             Format::Teams => adaptive_card(text),
             Format::Json | Format::PagerDuty | Format::Alertmanager => {
                 let alerts = entries.iter().map(|entry| Alert {
-                    status: status(entry.ended_ms.is_none()),
-                    ended_ms: entry.ended_ms,
+                    status: status(entry.state.is_open()),
+                    ended_ms: entry.state.ended_ms(),
                     finding: &entry.finding,
                 });
                 json!({
@@ -306,22 +307,21 @@ const fn status(is_firing: bool) -> &'static str {
 fn line(
     Entry {
         finding,
-        ended_ms,
-        announced,
+        state,
         still_open,
         quiet_ms,
         ..
     }: &Entry,
 ) -> String {
-    let Some(ended_ms) = ended_ms else {
+    let Some(ended_ms) = state.ended_ms() else {
         return format!(
             "{}: {}",
             finding.severity.name().to_uppercase(),
             finding.line()
         );
     };
-    let lasted = span(ended_ms.saturating_sub(finding.since_ms.unwrap_or(*ended_ms)));
-    let mut line = match (announced, still_open) {
+    let lasted = span(ended_ms.saturating_sub(finding.since_ms.unwrap_or(ended_ms)));
+    let mut line = match (state.announced(), still_open) {
         (Some(_), Some(other)) => format!(
             "ENDED after {lasted}: {} [{}], but it still has [{other}]",
             finding.subject, finding.code

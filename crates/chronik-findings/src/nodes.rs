@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::NodeId;
 use chronik_types::words::{shell_word, some_of};
+use chronik_types::{NodeId, TopicPartition};
 
 use crate::events::Events;
 use crate::text::{and_others, plain, span};
@@ -149,6 +149,53 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
         Finding::new(code::UNCLEAN_ELECTION, Subject::Topic(topic.to_owned()), cause).since(at_ms)
     });
     findings.collect()
+}
+
+/// The finding for a node whose checks are incomplete. `predicate` follows the node's name.
+#[must_use]
+pub fn not_checked(node: NodeId, predicate: &str) -> Finding {
+    Finding::new(
+        code::NOT_CHECKED,
+        Subject::node(node),
+        format!("node {node} {predicate}"),
+    )
+}
+
+/// The finding for a user from whom other findings are hidden.
+#[must_use]
+pub fn hidden() -> Finding {
+    let cause = "some findings are about topics or groups that this user may not describe";
+    Finding::new(code::NOT_CHECKED, Subject::Cluster, cause).with_remedy("ask an administrator")
+}
+
+/// The finding for a node that cannot collect the cluster's status.
+#[must_use]
+pub fn cluster_unreadable(node: NodeId, error: &str) -> Finding {
+    let cause = format!("node {node} cannot read the state of its cluster: {error}");
+    Finding::new(code::NODE_UNHEALTHY, Subject::node(node), cause)
+}
+
+/// The finding for a node whose last alert or heartbeat has failed. `failure` begins with the receiver.
+#[must_use]
+pub fn alerts_failing(node: NodeId, failure: &str) -> Finding {
+    let cause = format!("the last request of node {node} to {failure}");
+    Finding::new(code::ALERTS_FAILING, Subject::node(node), cause)
+}
+
+#[must_use]
+pub fn registry_read_only() -> Finding {
+    let cause = "the schema registry refuses changes, because _schemas has unreadable records";
+    Finding::new(code::REGISTRY_READ_ONLY, Subject::Cluster, cause)
+}
+
+#[must_use]
+pub fn compaction_failing(node: NodeId, partition: &TopicPartition, why: &str) -> Finding {
+    let cause = format!("node {node} cannot compact {partition}: {}", plain(why));
+    Finding::new(
+        code::COMPACTION_FAILING,
+        Subject::Topic(partition.topic.to_string()),
+        cause,
+    )
 }
 
 /// The finding for a node that has not yet accepted a jump of its clock.

@@ -1,4 +1,4 @@
-//! The rule that compares the security settings of a cluster's nodes.
+//! The rules about security: the weaknesses of one node, and the settings in which the nodes differ.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use chronik_types::NodeId;
 use chronik_types::words::some_of;
 use serde::{Deserialize, Serialize};
 
-use crate::text::plain;
+use crate::text::{cut, plain};
 use crate::{Finding, Severity, Subject, code};
 
 /// For this many rounds after a node's restart, a difference may be part of a rolling change.
@@ -27,6 +27,60 @@ pub struct Value {
     /// Whether this value lets a client bypass the logins or the ACLs that another value would enforce.
     pub is_open: bool,
     pub text: String,
+}
+
+/// The limit for the cause of one finding, which joins all of a node's messages with the same code.
+const CAUSE_CHARS_MAX: usize = 1000;
+
+/// The facts that decide whether a node's weakness needs an alert.
+#[derive(Clone, Copy, Debug)]
+pub struct Exposure {
+    pub restricts_clients: bool,
+    /// Whether all listeners are on loopback addresses.
+    pub is_local: bool,
+    /// Whether the node has restarted within [`ROLLING_CHANGE_ROUNDS`].
+    pub has_just_restarted: bool,
+}
+
+/// Returns one finding for each code among a node's weaknesses. A weakness has a code, a message, and whether it is a
+/// likely mistake. Only such a mistake is a warning, and a node for development gets no notes.
+pub fn weaknesses<'a>(
+    node: NodeId,
+    exposure: Exposure,
+    all: impl Iterator<Item = (&'a str, &'a str, bool)>,
+) -> Vec<Finding> {
+    let mut by_code = BTreeMap::<_, (Vec<_>, bool)>::new();
+    for (name, message, is_mistake) in all {
+        let (messages, has_mistake) = by_code.entry(name).or_default();
+        messages.push(message);
+        *has_mistake |= is_mistake;
+    }
+    let findings = by_code
+        .into_iter()
+        .filter_map(|(name, (messages, has_mistake))| {
+            let cause = format!(
+                "on node {node}, {}",
+                cut(&messages.join(". "), CAUSE_CHARS_MAX)
+            );
+            let finding = Finding::new(code::by_name(name)?, Subject::node(node), cause)
+                .with_remedy("then run `chronik security check`");
+            let is_rotating =
+                finding.is(code::PREVIOUS_CLUSTER_SECRET) && exposure.has_just_restarted;
+            // An open node needs an alert only if it was meant to be closed, or has a known secret.
+            let matters = exposure.restricts_clients
+                || finding.is_any(&[
+                    code::NO_AUTHORIZER,
+                    code::UNUSED_SETTING,
+                    code::ANONYMOUS_LISTENER,
+                    code::PLACEHOLDER_SECRET,
+                ]);
+            if has_mistake && matters && !is_rotating {
+                return Some(finding.with_severity(Severity::Warning));
+            }
+            (exposure.restricts_clients || !exposure.is_local)
+                .then(|| finding.with_severity(Severity::Note))
+        });
+    findings.collect()
 }
 
 /// The nodes that have each value of one setting. Open values sort last.

@@ -184,8 +184,8 @@ impl Diagnostics {
                     code,
                     subject,
                     since_ms: entry.finding.since_ms,
-                    is_sent: entry.announced.is_some(),
-                    is_held: entry.is_held,
+                    is_sent: entry.state.announced().is_some(),
+                    is_held: entry.state.is_held(),
                 }
             });
         let left_out = chronik_findings::limit_per_code(&mut findings);
@@ -268,12 +268,7 @@ impl Diagnostics {
     }
 
     fn not_checked(&self, predicate: &str) -> Finding {
-        let id = self.node.config.node_id;
-        Finding::new(
-            code::NOT_CHECKED,
-            Subject::node(id),
-            format!("node {id} {predicate}"),
-        )
+        chronik_findings::nodes::not_checked(self.node.config.node_id, predicate)
     }
 
     /// Connects an internal client. Each round gets a new client, so that no request waits behind a request that timed

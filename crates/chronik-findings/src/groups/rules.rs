@@ -126,13 +126,9 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<
         .filter(|_| halted.is_none() && !is_loop_at_fault);
     let lost = case.lost();
     let at_risk = case.at_risk().filter(|_| lost.is_none());
-    // Detect a console consumer from the text of an inherited finding, because a new coordinator has no other record of
-    // the group's last member.
+    // A new coordinator has no other record of the group's last member than an inherited finding.
     let was_console = |finding: &Finding| {
-        finding.is(code::GROUP_STOPPED)
-            && finding
-                .cause
-                .contains(&describe_client(CONSOLE_CLIENT_ID, ""))
+        finding.is(code::GROUP_STOPPED) && finding.clients.contains(CONSOLE_CLIENT_ID)
     };
     let is_abandoned = group.members.is_empty()
         && (case.was_read_by(CONSOLE_CLIENT_ID)
@@ -215,15 +211,13 @@ pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
     Some(finding)
 }
 
-/// Formats a client for a finding's cause. The format must not change, because the group's next coordinator searches
-/// inherited findings for this text, and may run another release.
-fn describe_client(client_id: &str, host: &str) -> String {
-    format!("client {} at {}", plain(client_id), plain(host))
-}
-
 impl Member {
     fn describe(&self) -> String {
-        describe_client(&self.client_id, self.host.trim_start_matches('/'))
+        format!(
+            "client {} at {}",
+            plain(&self.client_id),
+            plain(self.host.trim_start_matches('/'))
+        )
     }
 }
 
@@ -498,9 +492,12 @@ impl<'a> Case<'a> {
             rows[0].name(),
             and_others(rows.len() - 1)
         );
-        let finding = self
+        let mut finding = self
             .finding(code::GROUP_STOPPED, &rows, predicate)
             .with_remedy(format!("start its consumers; {}", self.if_unused()));
+        if self.was_read_by(CONSOLE_CLIENT_ID) {
+            finding.clients.insert(CONSOLE_CLIENT_ID.to_owned());
+        }
         Some(
             finding
                 .since(since)

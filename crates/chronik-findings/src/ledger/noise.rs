@@ -91,7 +91,7 @@ impl History {
                 self.0.len() - 1
             });
         let sent = &mut self.0[index];
-        if entry.announced.is_none() {
+        if entry.state.announced().is_none() {
             sent.alerts = sent.alerts.saturating_add(1);
             sent.alert_ms = now.ms;
         }
@@ -106,7 +106,7 @@ impl History {
             && let Some(sent) = self.0.iter_mut().find(|sent| sent.is_about(&entry.finding))
         {
             // An occurrence that was held back does not count, so that ever longer ones are eventually sent.
-            if !entry.is_held {
+            if !entry.state.is_held() {
                 sent.longest = sent
                     .longest
                     .max(entry.seen.saturating_add(END_AFTER_ROUNDS));
@@ -166,20 +166,7 @@ impl History {
     }
 }
 
-/// Whether this is one of the findings that follow each other when a group is abandoned.
-pub(super) fn is_about_abandoned_group(finding: &Finding) -> bool {
-    [
-        code::GROUP_STOPPED,
-        code::RECORDS_AT_RISK,
-        code::RECORDS_LOST,
-        code::OFFSETS_EXPIRING,
-        code::OFFSETS_EXPIRED,
-    ]
-    .into_iter()
-    .any(|code| finding.is(code))
-}
-
-/// The groups that have had two of those alerts, and are known to be stopped or have been ignored since.
+/// The groups that have had two alerts of an abandoned group, and are known to be stopped or have been ignored since.
 pub(super) fn groups_at_alert_limit<'a>(
     now: Now,
     announced: impl Iterator<Item = &'a Entry>,
@@ -187,12 +174,12 @@ pub(super) fn groups_at_alert_limit<'a>(
     let mut of_groups = BTreeMap::<_, Vec<_>>::new();
     for finding in announced
         .map(|entry| &entry.finding)
-        .filter(|finding| is_about_abandoned_group(finding))
+        .filter(|finding| finding.is_any(code::OF_ABANDONED_GROUP))
     {
         of_groups.entry(&finding.subject).or_default().push(finding);
     }
     let is_known = |finding: &&Finding| {
-        finding.is(code::GROUP_STOPPED)
+        finding.is_any(code::OF_STOPPED_GROUP)
             || finding
                 .since_ms
                 .is_some_and(|since| !now.is_within(IGNORED_ROUNDS, since))
@@ -205,14 +192,6 @@ pub(super) fn groups_at_alert_limit<'a>(
 /// it is not sent until the group runs again or is gone.
 pub(super) fn idle_groups<'a>(open: impl Iterator<Item = &'a Entry>) -> BTreeSet<&'a Subject> {
     let findings = open.map(|entry| &entry.finding);
-    let idle = findings.filter(|finding| {
-        [
-            code::GROUP_STOPPED,
-            code::OFFSETS_EXPIRING,
-            code::OFFSETS_EXPIRED,
-        ]
-        .into_iter()
-        .any(|code| finding.is(code))
-    });
+    let idle = findings.filter(|finding| finding.is_any(code::OF_IDLE_GROUP));
     idle.map(|finding| &finding.subject).collect()
 }

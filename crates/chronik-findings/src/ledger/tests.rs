@@ -43,9 +43,9 @@ impl Clocked {
             self.0.mark_sent(now, &unsent);
             let unsent: Vec<_> = unsent
                 .into_iter()
-                .filter(|entry| !entry.is_displaced)
+                .filter(|entry| !entry.state.is_displaced())
                 .collect();
-            let sign = |entry: &Entry| if entry.ended_ms.is_some() { '-' } else { '+' };
+            let sign = |entry: &Entry| if !entry.state.is_open() { '-' } else { '+' };
             Some(
                 unsent
                     .iter()
@@ -68,8 +68,7 @@ fn run(ledger: &mut Ledger, rounds: usize, findings: &[Finding]) -> Vec<String> 
             unsent
                 .iter()
                 .map(|entry| {
-                    if entry.ended_ms.is_some() { "-" } else { "+" }.to_owned()
-                        + &entry.finding.code
+                    if !entry.state.is_open() { "-" } else { "+" }.to_owned() + &entry.finding.code
                 })
                 .collect(),
         )

@@ -27,10 +27,11 @@ pub(super) fn request(
         // The severity is a label, so a finding that has become worse ends one alert and starts another.
         alerts.extend(
             entry
-                .announced
+                .state
+                .announced()
                 .map(|severity| alert(sender, &entry.finding, severity, now_ms)),
         );
-        if let Some(severity) = entry.confirmed.filter(|_| entry.ended_ms.is_none()) {
+        if let Some(severity) = entry.state.confirmed().filter(|_| entry.state.is_open()) {
             alerts.push(alert(sender, &entry.finding, severity, now_ms + VALID_MS));
         }
     }
@@ -38,7 +39,7 @@ pub(super) fn request(
         let is_unchanged = unsent
             .iter()
             .all(|changed| changed.finding.key() != entry.finding.key());
-        if let Some(severity) = entry.announced.filter(|_| is_unchanged) {
+        if let Some(severity) = entry.state.announced().filter(|_| is_unchanged) {
             alerts.push(alert(sender, &entry.finding, severity, now_ms + VALID_MS));
         }
     }

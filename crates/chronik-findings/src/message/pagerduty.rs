@@ -40,12 +40,12 @@ pub(super) fn requests(
     let mut batches = BTreeMap::<_, Vec<_>>::new();
     let mut left = BTreeMap::<String, usize>::new();
     for mut entry in unsent {
-        let is_worse = entry.ended_ms.is_none() && entry.confirmed < entry.announced;
+        let is_worse = entry.state.is_open() && entry.state.confirmed() < entry.state.announced();
         if let Some(key) = entry.incident.take_if(|_| is_worse) {
             *left.entry(key).or_default() += 1;
         }
         let batch = (
-            entry.ended_ms.is_some(),
+            !entry.state.is_open(),
             entry.finding.code.clone(),
             entry.incident.clone(),
         );

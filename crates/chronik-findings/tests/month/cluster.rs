@@ -124,7 +124,7 @@ impl Cluster {
     /// Each message as its findings, with `+` for a start and `-` for an end.
     pub(crate) fn messages(&self) -> Vec<String> {
         let describe = |entry: &Entry| {
-            let sign = if entry.ended_ms.is_some() { '-' } else { '+' };
+            let sign = if !entry.state.is_open() { '-' } else { '+' };
             format!(
                 "{sign}{} {}",
                 entry.finding.code,
@@ -139,7 +139,7 @@ impl Cluster {
 
     /// The first round, from `start` on, that has sent the start of a finding with this code.
     pub(crate) fn first_alert(&self, code: &Code, start: i64) -> Option<i64> {
-        let is_alert = |entry: &Entry| entry.finding.is(code) && entry.ended_ms.is_none();
+        let is_alert = |entry: &Entry| entry.finding.is(code) && entry.state.is_open();
         let sent = self
             .sent
             .iter()

@@ -14,7 +14,7 @@ use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_findings::report::{
     Change, Clients, Delivery, Findings, History, Query, RegistryListener, decode, encode,
 };
-use chronik_findings::{Finding, Subject, code};
+use chronik_findings::{Subject, code};
 use chronik_protocol::generated::{
     AlterAlertsRequest, AlterAlertsResponse, DescribeDiagnosticsRequest,
     DescribeDiagnosticsResponse,
@@ -203,14 +203,7 @@ fn findings(context: &Context, group: Option<&str>) -> Findings {
                 .all(|name| context.may_describe_topic(name))
     });
     if group.is_none() && report.findings.len() < all && may_see(context, &Subject::Cluster) {
-        let hidden = Finding::new(
-            code::NOT_CHECKED,
-            Subject::Cluster,
-            "some findings are about topics or groups that this user may not describe",
-        );
-        report
-            .findings
-            .push(hidden.with_remedy("ask an administrator"));
+        report.findings.push(chronik_findings::nodes::hidden());
     }
     report
         .suspicions

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
+use chronik_findings::Finding;
 use chronik_findings::disk::TopicUsage;
 use chronik_findings::nodes::{self, Advertised};
-use chronik_findings::text::plain;
-use chronik_findings::{Finding, Subject, code};
 use chronik_security::tls::TRUST_STORE;
 use chronik_settings::topic::full_disk_retention_ms;
 use chronik_types::{PartitionId, TopicId};
@@ -72,11 +71,7 @@ impl Diagnostics {
         let (mut findings, spreads) = self.read_logs(Self::check_logs).await;
         findings.extend(self.hot_partitions(spreads).await);
         if self.registry.is_read_only().await {
-            findings.push(Finding::new(
-                code::REGISTRY_READ_ONLY,
-                Subject::Cluster,
-                "the schema registry refuses changes, because _schemas has unreadable records",
-            ));
+            findings.push(nodes::registry_read_only());
         }
         if self.receivers.has_url() {
             for listener in self
@@ -169,13 +164,7 @@ impl Diagnostics {
             .stats()
             .cleaner_uncleanable
             .into_iter()
-            .map(|(partition, why)| {
-                Finding::new(
-                    code::COMPACTION_FAILING,
-                    Subject::Topic(partition.topic.to_string()),
-                    format!("node {me} cannot compact {partition}: {}", plain(&why)),
-                )
-            });
+            .map(|(partition, why)| nodes::compaction_failing(me, &partition, &why));
         (uncleanable.chain(filling).collect(), spreads)
     }
 

@@ -2,27 +2,23 @@
 //!
 //! The check fails on every finding. In the status, only a likely mistake is a warning and sends an alert.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_controller::acl::{Acl, review};
-use chronik_findings::security::{NodeSecurity, ROLLING_CHANGE_ROUNDS, Value};
-use chronik_findings::text::cut;
-use chronik_findings::{Finding, Severity, Subject, code};
+use chronik_findings::security::{self, Exposure, NodeSecurity, ROLLING_CHANGE_ROUNDS, Value};
+use chronik_findings::{Finding, Severity, code};
 use chronik_io::sync::Mutex;
 use chronik_io::task;
 use chronik_security::oidc::check::escape_as_user;
 use chronik_security::tls::first_to_expire;
 use chronik_settings::sasl::groups_requirement;
-use chronik_settings::{Endpoint, NodeConfig, Weakness};
+use chronik_settings::{Endpoint, Weakness};
 use chronik_types::Instant;
 
 use crate::broker::Broker;
 
 /// The number of rounds between two requests to the provider of single sign-on.
 const PROVIDER_ROUNDS: u64 = 20;
-/// The limit for the cause of one finding, which joins all of a node's messages with the same code.
-const CAUSE_CHARS_MAX: usize = 1000;
 
 /// The security checks of one node, and their latest results.
 pub(crate) struct SecurityChecks {
@@ -160,44 +156,24 @@ impl SecurityChecks {
     pub(super) fn findings(&self) -> Vec<Finding> {
         let config = &self.node.config;
         let latest = self.latest.lock();
-        let mut by_code = BTreeMap::<_, Vec<_>>::new();
-        for weakness in latest
+        let all = latest
             .of_settings
             .iter()
             .chain(&latest.of_provider)
-            .chain(&latest.of_acls)
-        {
-            by_code.entry(weakness.code).or_default().push(weakness);
-        }
-        let is_for_development =
-            !config.restricts_clients() && config.listeners.iter().all(Endpoint::is_loopback);
-        let findings = by_code.into_iter().filter_map(|(name, weaknesses)| {
-            let code = code::by_name(name)?;
-            let is_rotating =
-                name == code::PREVIOUS_CLUSTER_SECRET.name && self.restarted_ms_ago().is_some();
-            let is_warning = !is_rotating
-                && weaknesses
-                    .iter()
-                    .any(|weakness| needs_alert(config, weakness));
-            let messages: Vec<_> = weaknesses
-                .iter()
-                .map(|weakness| weakness.message.as_str())
-                .collect();
-            let cause = format!(
-                "on node {}, {}",
-                config.node_id,
-                cut(&messages.join(". "), CAUSE_CHARS_MAX)
-            );
-            let finding = Finding::new(code, Subject::node(config.node_id), cause)
-                .with_severity(if is_warning {
-                    Severity::Warning
-                } else {
-                    Severity::Note
-                })
-                .with_remedy("then run `chronik security check`");
-            (is_warning || !is_for_development).then_some(finding)
+            .chain(&latest.of_acls);
+        let exposure = Exposure {
+            restricts_clients: config.restricts_clients(),
+            is_local: config.listeners.iter().all(Endpoint::is_loopback),
+            has_just_restarted: self.restarted_ms_ago().is_some(),
+        };
+        let all = all.map(|weakness| {
+            (
+                weakness.code,
+                weakness.message.as_str(),
+                weakness.is_likely_mistake,
+            )
         });
-        findings.collect()
+        security::weaknesses(config.node_id, exposure, all)
     }
 
     /// Returns the settings that the status compares between the nodes.
@@ -253,20 +229,4 @@ fn weakness((name, message): (&'static str, String)) -> Weakness {
         message,
         is_likely_mistake: code::by_name(name).is_some_and(|code| code.severity < Severity::Note),
     }
-}
-
-/// On a node that is open to all clients, a mistake needs an alert only if it shows that the node was meant to be
-/// closed.
-fn needs_alert(config: &NodeConfig, weakness: &Weakness) -> bool {
-    let failed_attempts_to_close = [
-        code::NO_AUTHORIZER,
-        code::UNUSED_SETTING,
-        code::ANONYMOUS_LISTENER,
-    ];
-    let was_meant_to_be_closed = failed_attempts_to_close
-        .iter()
-        .any(|code| code.name == weakness.code);
-    let is_guessable = weakness.code == code::PLACEHOLDER_SECRET.name;
-    weakness.is_likely_mistake
-        && (config.restricts_clients() || was_meant_to_be_closed || is_guessable)
 }

@@ -6,15 +6,16 @@ use std::time::Duration;
 use chronik_config::name;
 use chronik_findings::ledger::Rank;
 use chronik_findings::message::{Format, Message, Sender, text_bytes_max};
+use chronik_findings::nodes;
 use chronik_findings::report::Delivery;
 use chronik_findings::text::cut;
-use chronik_findings::{Finding, Now, Subject, code};
+use chronik_findings::{Finding, Now};
 use chronik_http::{Proxies, Url};
 use chronik_io::sync::Mutex;
 use chronik_security::sasl::download;
 use chronik_settings::NodeConfig;
 use chronik_tls::TlsSettings;
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 use tokio::sync::Notify;
 
 use super::Diagnostics;
@@ -54,7 +55,7 @@ struct Failed {
 }
 
 impl Receivers {
-    pub(crate) fn of(config: &NodeConfig, proxies: &Proxies) -> Result<Self, String> {
+    pub(crate) fn of(config: &NodeConfig, proxies: &Proxies) -> Result<Self, AnyError> {
         let receiver = |setting| {
             let Some(text) = config
                 .unmasked(setting)
@@ -125,11 +126,7 @@ impl Receivers {
     }
 
     pub(super) fn finding(&self, now: Now, node: NodeId) -> Option<Finding> {
-        Some(Finding::new(
-            code::ALERTS_FAILING,
-            Subject::node(node),
-            format!("the last request of node {node} to {}", self.failure(now)?),
-        ))
+        Some(nodes::alerts_failing(node, &self.failure(now)?))
     }
 }
 
@@ -239,7 +236,7 @@ impl Diagnostics {
                 .ledger
                 .unsent(self.now())
                 .iter()
-                .any(|entry| entry.ended_ms.is_none())
+                .any(|entry| entry.state.is_open())
     }
 
     /// Sends a test request to each URL that is configured on this node.

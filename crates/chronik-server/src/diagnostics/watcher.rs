@@ -8,9 +8,10 @@ use chronik_client::Client;
 use chronik_client::each_node::{Unavailable, describe_error};
 use chronik_client::health::{Health, Overview};
 use chronik_findings::ledger::{Changes, Rank};
+use chronik_findings::nodes;
 use chronik_findings::report::{Query, Watch};
 use chronik_findings::{Finding, Severity, Subject, code};
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 
 use super::{Diagnostics, STEP_MAX};
 use crate::tables::NodeAccess;
@@ -34,10 +35,10 @@ impl Diagnostics {
                 let taken = async {
                     Overview::take(&client?, &[], describe_error)
                         .await
-                        .map_err(|error| describe_error(&error))
+                        .map_err(|error| describe_error(&error).into())
                 };
                 let overview = tokio::time::timeout(STEP_MAX, Box::pin(taken)).await;
-                log(&self.update(overview.unwrap_or_else(|_| Err("timed out".to_owned()))));
+                log(&self.update(overview.unwrap_or_else(|_| Err("timed out".into()))));
                 self.receivers.ledger_updated.notify_one();
             }
         }
@@ -97,17 +98,13 @@ impl Diagnostics {
         is_watcher
     }
 
-    fn update(&self, overview: Result<Overview, String>) -> Changes {
+    fn update(&self, overview: Result<Overview, AnyError>) -> Changes {
         let findings = match &overview {
             Ok(overview) => Health::of(overview).findings,
-            Err(error) => {
-                let me = self.node.config.node_id;
-                vec![Finding::new(
-                    code::NODE_UNHEALTHY,
-                    Subject::node(me),
-                    format!("node {me} cannot read the state of its cluster: {error}"),
-                )]
-            }
+            Err(error) => vec![nodes::cluster_unreadable(
+                self.node.config.node_id,
+                &error.to_string(),
+            )],
         };
         let has_offline = findings
             .iter()
