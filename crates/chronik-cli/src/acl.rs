@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::cluster::{self, explain};
 use super::output::{self, table};
 use super::{Failure, Outcome};
-use crate::args::flag;
+use crate::args::{args_of, parsed};
 use crate::confirm::yes_flag;
 use crate::{failure, guard};
 use selection::Selection;
@@ -35,6 +35,16 @@ Examples:
   chronik acl add --principal User:bob --deny --operation all --topic secret- --prefixed
   chronik acl add --principal Group:developers --role viewer";
 
+#[derive(clap::Args)]
+struct Options {
+    /// Show the ACLs without removing them
+    #[arg(long)]
+    dry_run: bool,
+    /// Succeed if no ACL matches
+    #[arg(long)]
+    if_exists: bool,
+}
+
 pub(crate) fn command() -> Command {
     let commands = [
         selection::with_options(Command::new("add"))
@@ -50,9 +60,8 @@ pub(crate) fn command() -> Command {
             .after_help("Without --deny it removes only ACLs that allow. Without --prefixed, a resource selects only \
                          literal ACLs.")
             .args(selection::rule_options())
-            .arg(flag("dry-run", "Show the ACLs without removing them"))
-            .arg(yes_flag())
-            .arg(flag("if-exists", "Succeed if no ACL matches")),
+            .args(args_of::<Options>())
+            .arg(yes_flag()),
         selection::with_options(Command::new("list"))
             .about("List all ACLs, or those that apply to a principal or resource")
             .after_help("A principal also selects the ACLs of User:*, and a resource those with a wildcard or a \
@@ -152,6 +161,7 @@ async fn note_unknown_users(client: &Client, acls: &[Acl]) {
 }
 
 async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
+    let options: Options = parsed(args);
     selection.check_is_narrow()?;
     let client = cluster::connect(args).await?;
     let mut acls = fetch(&client).await?;
@@ -165,12 +175,12 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
     acls.retain(|acl| {
         selection.names(acl) || (denies_of_removed.contains(acl) && !denies_of_kept.contains(acl))
     });
-    if acls.is_empty() && !args.get_flag("if-exists") {
+    if acls.is_empty() && !options.if_exists {
         return Err(failure(
             "no ACL matches: `chronik acl list` lists them; DENY needs --deny, and PREFIXED needs --prefixed",
         ));
     }
-    if args.get_flag("dry-run") {
+    if options.dry_run {
         return print(args, Some("dry run: would remove"), &acls);
     }
     let removed = BTreeSet::from_iter(&acls);
@@ -193,7 +203,7 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
         })
         .await?;
     }
-    if args.contains_id("role") {
+    if selection.role.is_some() {
         output::note(
             "note: roles share ACLs; if the principal has another role, add that one again",
         );

@@ -13,26 +13,35 @@ use chronik_findings::{Finding, code};
 use chronik_records::time::{parse_duration, rfc3339};
 use chronik_types::ErrorCode;
 use chronik_types::words::{shell_word, some_of};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::args::{option, value};
+use crate::args::{args_of, parsed};
 use crate::cluster::{self, explain, note_unavailable};
 use crate::output::{self, note, printable};
 use crate::{Failure, Outcome, failure};
 
+#[derive(clap::Args)]
+struct MuteOptions {
+    /// How long, such as 2h; at most 90d
+    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = mute_ms)]
+    duration_ms: i64,
+}
+
+#[derive(clap::Args)]
+struct Selection {
+    /// Code of a finding, such as group_stopped; a pattern, such as 'records_*'; or all
+    #[arg(value_name = "CODE", value_parser = mutable_code)]
+    code: String,
+    /// Name of a group, topic or other subject, the id of a node, or a pattern, such as 'test-*' [default: every
+    /// subject]
+    #[arg(value_name = "SUBJECT")]
+    subject: Option<String>,
+}
+
 pub(crate) fn command() -> Command {
-    let selection = [
-        Arg::new("CODE")
-            .required(true)
-            .value_parser(mutable_code)
-            .help("Code of a finding, such as group_stopped; a pattern, such as 'records_*'; or all"),
-        Arg::new("SUBJECT").help(
-            "Name of a group, topic or other subject, the id of a node, or a pattern, such as 'test-*' \
-             [default: every subject]",
-        ),
-    ];
+    let selection = args_of::<Selection>();
     let commands = [
         Command::new("list")
             .about("List all findings with their remedies, whether each was sent, and the mutes"),
@@ -40,11 +49,7 @@ pub(crate) fn command() -> Command {
         Command::new("mute")
             .about("Send no new alerts with a code for some time; the status still shows them")
             .args(selection.clone())
-            .arg(
-                option("for", "DURATION", "How long, such as 2h; at most 90d")
-                    .default_value("1h")
-                    .value_parser(mute_ms),
-            ),
+            .args(args_of::<MuteOptions>()),
         Command::new("unmute")
             .about("End a mute, or all")
             .args(selection),
@@ -86,7 +91,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         match name {
             "list" => list(args, &client).await,
             "test" => test(args, &client).await,
-            "mute" => mute(args, &client, value(args, "for")).await,
+            "mute" => mute(args, &client, parsed::<MuteOptions>(args).duration_ms).await,
             _ => mute(args, &client, 0).await,
         }
     })
@@ -217,10 +222,11 @@ async fn test(args: &ArgMatches, client: &Client) -> Outcome {
 }
 
 async fn mute(args: &ArgMatches, client: &Client, duration_ms: i64) -> Outcome {
+    let options: Selection = parsed(args);
     let now_ms = client.clock().wall().as_millis();
     let mute = Mute {
-        code: value(args, "CODE"),
-        subject: args.get_one("SUBJECT").cloned(),
+        code: options.code.clone(),
+        subject: options.subject.clone(),
         set_ms: now_ms,
         until_ms: now_ms + duration_ms,
     };

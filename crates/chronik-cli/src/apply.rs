@@ -11,12 +11,13 @@ use chronik_apply::{Caller, Cluster, Error, Part, Plan, Purpose, Spec, Summary};
 use chronik_client::{Client, ClientOptions, ConfigTarget, Sasl};
 use chronik_types::Principal;
 use chronik_types::words::counted;
-use clap::{ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command};
 use serde::Serialize;
 
 pub use self::at_start::{AppliedAtStart, OwnNode, StartupFiles};
 
-use crate::args::{flag, option};
+use crate::args::{arg_of, args_of, given, parsed, parsed_or_default};
+use crate::confirm::YesFlag;
 use crate::confirm::{confirm, yes_flag};
 use crate::connection::{registry, with_registry_options};
 use crate::output::{self, Output, note, printable};
@@ -26,42 +27,59 @@ use crate::{Failure, Outcome, cluster, failure, usage};
 
 const PROBLEMS_SHOWN_MAX: usize = 50;
 
+#[derive(clap::Args)]
+struct ExportOptions {
+    /// Only these parts, separated by commas
+    #[arg(long, value_name = "PARTS", value_delimiter = ',', value_parser = Part::NAMED.map(|(name, _)| name))]
+    only: Vec<String>,
+}
+
+#[derive(clap::Args, Default)]
+struct ApplyOptions {
+    /// Check everything and show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Also set the passwords that cannot be compared by a login
+    #[arg(long)]
+    reset_passwords: bool,
+    /// This command's own principal, if it logs in with a certificate or a token
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal)]
+    caller: Option<Principal>,
+    /// This command runs as one of super.users, which Kafka does not reveal
+    #[arg(long)]
+    super_user: bool,
+    /// Print the JSON Schema of the files, for an editor
+    #[arg(long, conflicts_with = "file")]
+    json_schema: bool,
+}
+
+#[derive(clap::Args)]
+struct PasswordDirFlag {
+    /// A directory with a password file for each user name; these replace `password` in the files
+    #[arg(long, value_name = "DIR")]
+    password_dir: Option<PathBuf>,
+}
+
+#[derive(clap::Args)]
+struct FileFlag {
+    /// A YAML file, a directory of them, or - for standard input; repeatable
+    #[arg(long, value_name = "PATH", short = 'f', num_args = 1..)]
+    file: Vec<PathBuf>,
+}
+
 pub(crate) fn commands() -> [Command; 3] {
-    let file = option(
-        "file",
-        "PATH",
-        "A YAML file, a directory of them, or - for standard input; repeatable",
-    )
-    .short('f')
-    .num_args(1..)
-    .action(ArgAction::Append)
-    .value_parser(value_parser!(PathBuf));
-    let password_dir = option(
-        "password-dir",
-        "DIR",
-        "A directory with a password file for each user name; these \
-        replace `password` in the files",
-    )
-    .value_parser(value_parser!(PathBuf));
+    let file = arg_of::<FileFlag>();
+    let password_dir = arg_of::<PasswordDirFlag>();
     let apply = Command::new("apply")
         .about("Make topics, users, ACLs, quotas, schemas and settings match YAML files")
         .after_help("What the files do not list stays as it is; no topic is ever deleted.\n\
             Exit codes: 0 the cluster matches the files; 2 the files are refused, or a change needs --yes; 1 another \
             error.\n\
             Example: chronik apply -f cluster.yaml")
-        .args([
-            file.clone().required_unless_present("json-schema"),
-            password_dir.clone(),
-            flag("dry-run", "Check everything and show the plan, and change nothing"),
-            yes_flag().help("Confirm the plan's warnings, such as deleted records or keys that move to other \
-                             partitions"),
-            flag("reset-passwords", "Also set the passwords that cannot be compared by a login"),
-            option("caller", "PRINCIPAL", "This command's own principal, if it logs in with a certificate or a \
-                                           token").value_parser(parse_principal),
-            flag("super-user", "This command runs as one of super.users, which Kafka does not reveal"),
-            wait_option(),
-            flag("json-schema", "Print the JSON Schema of the files, for an editor").conflicts_with("file"),
-        ]);
+        .args([file.clone().required_unless_present("json_schema"), password_dir.clone()])
+        .args(args_of::<ApplyOptions>())
+        .args([yes_flag().help("Confirm the plan's warnings, such as deleted records or keys that move to other \
+                             partitions"), wait_option()]);
     let diff = Command::new("diff")
         .about("Show how a cluster differs from YAML files, and change nothing")
         .after_help("Exit codes: 0 the cluster matches the files; 1 it differs; 2 the files cannot be applied, or \
@@ -69,12 +87,7 @@ pub(crate) fn commands() -> [Command; 3] {
         .args([file.required(true), password_dir]);
     let export = Command::new("export")
         .about("Print topics, users, ACLs, quotas, schemas and settings as YAML, without secrets")
-        .arg(
-            option("only", "PARTS", "Only these parts, separated by commas")
-                .action(ArgAction::Append)
-                .value_delimiter(',')
-                .value_parser(Part::NAMED.map(|(name, _)| name)),
-        );
+        .args(args_of::<ExportOptions>());
     [apply, diff, export]
         .map(cluster::with_json_and_bootstrap)
         .map(with_registry_options)
@@ -82,7 +95,7 @@ pub(crate) fn commands() -> [Command; 3] {
 
 pub(crate) fn run(name: &str, args: &ArgMatches) -> Outcome {
     match name {
-        "apply" if args.get_flag("json-schema") => {
+        "apply" if parsed::<ApplyOptions>(args).json_schema => {
             let schema = chronik_apply::json_schema();
             output::document(args, &schema, &format!("{schema:#}"))
         }
@@ -102,20 +115,21 @@ struct Report<'a> {
 }
 
 async fn apply(args: &ArgMatches) -> Outcome {
+    let options: ApplyOptions = parsed(args);
     let (spec, missing_passwords) = read_files(args)?;
     if !missing_passwords.is_empty() {
         return Err(explain(Error::Refused(missing_passwords)));
     }
     let cluster = connect(args, &spec).await?;
     let purpose = Purpose::Apply {
-        resets_passwords: args.get_flag("reset-passwords"),
+        resets_passwords: options.reset_passwords,
     };
     let plan = checked_plan(&cluster, &spec, purpose)
         .await
         .map_err(|error| followed_by(explain(error), "nothing was changed"))?;
     let changes = show(args, &plan);
     let count = counted(changes.len(), "change");
-    if args.get_flag("dry-run") {
+    if options.dry_run {
         conclude(
             args,
             &plan,
@@ -125,7 +139,7 @@ async fn apply(args: &ArgMatches) -> Outcome {
         );
         return Ok(());
     }
-    if !plan.risks.is_empty() && !args.get_flag("yes") {
+    if !plan.risks.is_empty() && !parsed::<YesFlag>(args).yes {
         let response = confirm("the warnings above need a confirmation", "apply the plan");
         response.map_err(|refusal| {
             if plan.risks_may_pass {
@@ -207,10 +221,9 @@ async fn diff(args: &ArgMatches) -> Outcome {
 }
 
 async fn export(args: &ArgMatches) -> Outcome {
-    let is_wanted = |name: &str| {
-        args.get_many::<String>("only")
-            .is_none_or(|mut only| only.any(|part| part == name))
-    };
+    let options: ExportOptions = parsed(args);
+    let is_wanted =
+        |name: &str| given(&options.only).is_none_or(|mut only| only.any(|part| part == name));
     let parts = Vec::from_iter(
         Part::NAMED
             .into_iter()
@@ -244,8 +257,10 @@ async fn export(args: &ArgMatches) -> Outcome {
 
 /// Reads the files and their passwords. Also returns a message for each password that could not be read.
 fn read_files(args: &ArgMatches) -> Result<(Spec, Vec<String>), Failure> {
-    let mut spec = files::read(args.get_many::<PathBuf>("file").into_iter().flatten())?;
-    let missing = files::load_passwords(&mut spec, args.get_one("password-dir"))?;
+    let FileFlag { file } = parsed(args);
+    let PasswordDirFlag { password_dir } = parsed(args);
+    let mut spec = files::read(file.iter())?;
+    let missing = files::load_passwords(&mut spec, password_dir.as_ref())?;
     Ok((spec, missing))
 }
 
@@ -284,14 +299,11 @@ async fn caller(args: &ArgMatches, client: &Client) -> Caller {
         _ => None,
     };
     let anonymous = (security.sasl.is_none() && security.tls.is_none()).then(Principal::anonymous);
-    // The options are read with `try_get_one`, because `diff` has neither `--caller` nor `--super-user`.
-    let principal = user
-        .clone()
-        .or(anonymous)
-        .or_else(|| args.try_get_one("caller").ok().flatten().cloned());
+    // `diff` lacks these options.
+    let options: ApplyOptions = parsed_or_default(args);
+    let principal = user.clone().or(anonymous).or(options.caller);
     let (config, hidden) = authorizer_config(client).await;
-    let is_hidden_super_user =
-        hidden.contains(&SUPER_USERS) && matches!(args.try_get_one("super-user"), Ok(Some(true)));
+    let is_hidden_super_user = hidden.contains(&SUPER_USERS) && options.super_user;
     Caller {
         logs_in_with_password: user.is_some(),
         may_have_groups: user.is_none() && security.sasl.is_some(),
@@ -327,7 +339,7 @@ async fn checked_plan(cluster: &Cluster<'_>, spec: &Spec, purpose: Purpose) -> R
 
 fn show(args: &ArgMatches, plan: &Plan) -> Vec<Summary> {
     let changes = plan.summaries();
-    if !args.get_flag("json") {
+    if !output::is_json(args) {
         print(|out| {
             changes
                 .iter()
@@ -340,7 +352,7 @@ fn show(args: &ArgMatches, plan: &Plan) -> Vec<Summary> {
 }
 
 fn conclude(args: &ArgMatches, plan: &Plan, changes: &[Summary], applied: bool, text: &str) {
-    if args.get_flag("json") {
+    if output::is_json(args) {
         print(|out| {
             out.json(&Report {
                 changes,

@@ -1,29 +1,32 @@
-//! Builds options, and reads their values.
+//! Adds the options of a `clap::Args` struct to a command, and reads them back.
 
 use std::time::Duration;
 
 use chronik_records::time::parse_duration;
-use clap::{Arg, ArgAction, ArgMatches, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 const DURATION_MAX: Duration = Duration::from_secs(7 * 86_400);
 
-/// An option with a value.
-pub(crate) fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).value_name(value).help(help)
+/// The options of the struct `T`.
+pub(crate) fn args_of<T: Args>() -> Vec<Arg> {
+    // Without an order of their own, the options are listed where the caller adds them.
+    let command = T::augment_args(Command::new("").next_display_order(None));
+    command.get_arguments().cloned().collect()
 }
 
-pub(crate) fn flag(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .action(ArgAction::SetTrue)
-        .help(help)
+/// The only option of the struct `T`.
+pub(crate) fn arg_of<T: Args>() -> Arg {
+    let [arg] = args_of::<T>().try_into().expect("the struct has one field");
+    arg
 }
 
-/// The value of an option that has a default.
-pub(crate) fn value<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> T {
-    args.get_one::<T>(name)
-        .cloned()
-        .expect("clap has a default")
+/// The options of the struct `T`, of which the first get these help texts.
+pub(crate) fn with_help<T: Args>(texts: &[&'static str]) -> Vec<Arg> {
+    let mut args = args_of::<T>();
+    for (arg, text) in args.iter_mut().zip(texts) {
+        *arg = std::mem::take(arg).help(*text);
+    }
+    args
 }
 
 /// Parses a duration of at most a week. A plain `0` needs no unit.
@@ -48,4 +51,20 @@ pub(crate) fn positive_duration(text: &str) -> Result<Duration, String> {
 /// Reads the options of a command whose options are derived from the struct `T`.
 pub(crate) fn parsed<T: FromArgMatches>(args: &ArgMatches) -> T {
     T::from_arg_matches(args).expect("the command was built from this struct")
+}
+
+/// Like [`parsed`], for a command that has either all options of `T` or none.
+pub(crate) fn parsed_or_default<T: Args + Default>(args: &ArgMatches) -> T {
+    // Only a debug build of clap knows which options a command has. Any other fails to read a missing flag.
+    let is_known = |arg: &Arg| args.try_contains_id(arg.get_id().as_str()).is_ok();
+    let known = args_of::<T>()
+        .iter()
+        .all(is_known)
+        .then(|| T::from_arg_matches(args).ok());
+    known.flatten().unwrap_or_default()
+}
+
+/// The values of a repeatable option, or `None` if it was not given.
+pub(crate) fn given<T>(values: &[T]) -> Option<std::slice::Iter<'_, T>> {
+    (!values.is_empty()).then(|| values.iter())
 }

@@ -3,20 +3,20 @@
 mod args;
 mod compare;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use chronik_bench::report::{MEASUREMENT_HEADER, Sample, number};
 use chronik_bench::{Fault, LocalCluster, Options, Progress, Report, Workload};
 use chronik_client::Client;
 use chronik_verify::TemporaryTopic;
-use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 
 use super::load_test::{self, ResultFile};
 use super::output::{self, Output, printable};
 use super::{Failure, Outcome, cluster};
-use crate::args::value;
+use crate::args::{parsed, parsed_or_default};
+use crate::bench::args::FaultOptions;
+use crate::bench::args::LoadOptions;
 use crate::progress::ProgressLine;
 use crate::signals::Signals;
 use crate::{failure, os, usage};
@@ -34,14 +34,13 @@ Without --command, starts three Chronik nodes on this machine and kills the one 
   chronik bench failover --bootstrap kafka1:9092 --command 'docker kill kafka$BENCH_LEADER_ID'";
 
 pub(crate) fn command() -> Command {
-    Command::new("bench")
+    args::add_to(Command::new("bench"), DEFAULT)
         .about("Measure throughput and latency of any Kafka-compatible cluster")
         .after_help(format!(
             "Without a subcommand, runs `{}`.\n{NOTES}",
             DEFAULT.name()
         ))
         .args_conflicts_with_subcommands(true)
-        .args(args::of(DEFAULT))
         .subcommands(Workload::ALL.map(workload_command))
         .subcommand(compare::command())
 }
@@ -62,10 +61,9 @@ fn workload_command(workload: Workload) -> Command {
         Workload::Failover => format!("{FAILOVER_NOTES}\n{NOTES}"),
         _ => NOTES.to_owned(),
     };
-    Command::new(workload.name())
+    args::add_to(Command::new(workload.name()), workload)
         .about(about)
         .after_help(notes)
-        .args(args::of(workload))
 }
 
 pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
@@ -80,7 +78,7 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
     let fault_after = (workload == Workload::Failover)
         .then(|| fault_after(args))
         .transpose()?;
-    let html = ResultFile::open(args, "report")?;
+    let html = ResultFile::open("report", parsed::<args::RunOptions>(args).report)?;
     if let Some(notice) = crate::UNOPTIMISED {
         eprintln!("chronik: warning: {notice}");
     }
@@ -90,7 +88,7 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
     os::keep_free_memory();
     cluster::run(async {
         let mut report = match fault_after {
-            Some(after) if !args.contains_id("command") => {
+            Some(after) if parsed::<FaultOptions>(args).command.is_none() => {
                 let mut report =
                     on_local_cluster(args, &options, after, &Signals::install()?).await?;
                 report.broker.version = format!("Chronik {version}");
@@ -100,7 +98,7 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
         };
         report.bench_version = version.to_owned();
         let written = html.map_or(Ok(()), |file| file.write(&report.to_html()));
-        print(&report, args.get_flag("json"))?;
+        print(&report, output::is_json(args))?;
         if report.passed {
             written
         } else {
@@ -111,17 +109,16 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
 
 /// Checks the options of `failover`, and returns the time from the end of the warm-up to the fault.
 fn fault_after(args: &ArgMatches) -> Result<Duration, Failure> {
-    let mut naming_a_cluster = ["bootstrap", "profile", "command-config"].into_iter();
-    if !args.contains_id("command")
-        && let Some(flag) =
-            naming_a_cluster.find(|flag| args.value_source(flag) == Some(ValueSource::CommandLine))
+    let flags: FaultOptions = parsed(args);
+    if flags.command.is_none()
+        && let Some(flag) = crate::connection::option_naming_cluster(args)
     {
         return Err(usage(format!(
             "failover with --{flag} needs --command, which causes the fault; without both, it starts a local cluster",
         )));
     }
-    let duration: Duration = value(args, "duration");
-    match args.get_one::<Duration>("fault-after") {
+    let duration = parsed::<LoadOptions>(args).duration;
+    match &flags.fault_after {
         Some(after) if *after >= duration => {
             Err(usage("--fault-after must be shorter than --duration"))
         }
@@ -135,6 +132,7 @@ async fn on_cluster(
     options: &Options,
     fault_after: Option<Duration>,
 ) -> Result<Report, Failure> {
+    let flags: FaultOptions = parsed_or_default(args);
     // The signal handlers are installed after the password prompt, so that Ctrl-C at the prompt still ends the process.
     let target = cluster::target(args)?;
     let signals = &Signals::install()?;
@@ -142,8 +140,8 @@ async fn on_cluster(
         .unless(1, cluster::connect_to(&target, options.client()))
         .await?;
     let topic = new_topic(args, &client);
-    let fault = fault_after
-        .and_then(|after| Some((after, Fault::Command(args.get_one::<String>("command")?))));
+    let fault =
+        fault_after.and_then(|after| Some((after, Fault::Command(flags.command.as_ref()?))));
     let work = signals.unless(1, measure(args, &client, &topic, options, fault));
     load_test::with_topic(args, &client, &topic, signals, work).await
 }
@@ -158,9 +156,8 @@ async fn on_local_cluster(
     let binary = std::env::current_exe();
     let binary =
         binary.map_err(|error| failure(format!("cannot find this program's file: {error}")))?;
-    let parent = args
-        .get_one::<PathBuf>("data-dir")
-        .cloned()
+    let parent = parsed::<FaultOptions>(args)
+        .data_dir
         .unwrap_or_else(std::env::temp_dir);
     let work = async {
         let mut local = LocalCluster::start(&binary, &parent, options.timeout)

@@ -7,11 +7,18 @@ use chronik_client::diagnostics::ClientList;
 use chronik_findings::clients::{Amount, ClientUse};
 use chronik_findings::text::span;
 use chronik_types::words::some_of;
-use clap::{ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
-use crate::args::option;
+use crate::args::{args_of, given, parsed};
 use crate::output::{self, size};
 use crate::{Outcome, cluster};
+
+#[derive(clap::Args)]
+struct Options {
+    /// List only the clients that write or read this topic; repeatable
+    #[arg(long, value_name = "TOPIC")]
+    topic: Vec<String>,
+}
 
 pub(crate) fn command() -> Command {
     let list = Command::new("list")
@@ -21,14 +28,7 @@ pub(crate) fn command() -> Command {
         .after_help(
             "Rates are those of the last minute. A node forgets its clients when it restarts.",
         )
-        .arg(
-            option(
-                "topic",
-                "TOPIC",
-                "List only the clients that write or read this topic; repeatable",
-            )
-            .action(ArgAction::Append),
-        );
+        .args(args_of::<Options>());
     Command::new("client")
         .about("Show the clients that produce and consume")
         .subcommand_required(true)
@@ -43,8 +43,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 }
 
 async fn list(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let client = cluster::connect(args).await?;
-    let topics: Option<Vec<String>> = args.get_many("topic").map(|names| names.cloned().collect());
+    let topics: Option<Vec<_>> = given(&options.topic).map(|names| names.cloned().collect());
     for name in topics.iter().flatten() {
         if let Err(error) = client.topic(name, IfMissing::Fail).await {
             return Err(cluster::explain_existing(&client, &error).await);

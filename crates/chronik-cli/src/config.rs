@@ -7,17 +7,28 @@ mod summary;
 use std::path::Path;
 
 use chronik_settings::{NodeConfig, SETTINGS, Setting, Source};
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{ArgMatches, Command, ValueHint};
 use serde_json::{Value, json};
 
 use super::config_sources::{self, Configured, with_settings};
 use super::output::{self, Output};
 use super::{Outcome, Server, cluster};
-use crate::args::option;
+use crate::args::{args_of, parsed};
 use crate::service_user::ServiceUser;
 use crate::usage;
 
 pub(crate) use cluster_wide::{dry_run, remarks};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Configuration file: TOML, or a Kafka server.properties
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
+    file: String,
+    /// As root, check that this user can read the files and write the data [default: chronik for a file in
+    /// /etc/chronik, otherwise the owner of the data directory]
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+}
 
 pub(crate) fn command() -> Command {
     Command::new("config")
@@ -35,17 +46,7 @@ pub(crate) fn command() -> Command {
                 .after_help(
                     "Flags, CHRONIK_* and KAFKA_* environment variables override the file, as in `chronik start`.",
                 )
-                .arg(
-                    Arg::new("FILE")
-                        .value_hint(ValueHint::FilePath)
-                        .required(true).help("Configuration file: TOML, or a Kafka server.properties"),
-                )
-                .arg(option(
-                    "user",
-                    "NAME",
-                    "As root, check that this user can read the files and write the data [default: chronik for a file \
-                     in /etc/chronik, otherwise the owner of the data directory]",
-                ))
+                .args(args_of::<Options>())
                 .arg(output::json_flag()),
         ))
         .subcommand(cluster_wide::describe_command())
@@ -60,13 +61,14 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
             output::document(args, &reference_json(), reference().trim_end())
         }
         Some(("check", args)) => {
-            let path: &String = args.get_one("FILE").expect("clap requires the file");
+            let options: Options = parsed(args);
+            let path = &options.file;
             let mut found = config_sources::read(Some(path.as_str()), args)?;
-            let named = args.get_one::<String>("user").map(String::as_str);
+            let named = options.user.as_deref();
             let user = ServiceUser::of_node(named, path.as_ref(), &found.config)?;
             check_files(&mut found, path.as_ref(), user.as_ref(), server)?;
             let mut out = Output::new();
-            if args.get_flag("json") {
+            if output::is_json(args) {
                 out.json(&checked_json(path, &found))?;
                 return out.flush();
             }

@@ -25,6 +25,7 @@ use chronik_types::CollectBTree;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::Failure;
+use crate::args::{arg_of, parsed_or_default};
 use crate::log_filter;
 use chronik_config::name;
 use chronik_config::name::REGISTRY_LISTENER;
@@ -71,29 +72,28 @@ impl Configured {
     }
 }
 
-/// The clap id of [`file_option`]. It differs from the flag name `--config`, which other commands use for a topic's
-/// settings.
-pub(crate) const FILE: &str = "node-file";
+#[derive(clap::Args, Default)]
+pub(crate) struct NodeFileFlag {
+    /// Configuration file: TOML with the setting names as keys, or a Kafka server.properties
+    #[arg(long = "config", value_name = "FILE", value_hint = ValueHint::FilePath, env = "CHRONIK_CONFIG")]
+    pub(crate) node_file: Option<String>,
+}
 
 /// The option that names a node's configuration file.
 pub(crate) fn file_option() -> Arg {
-    Arg::new(FILE)
-        .long("config")
-        .value_name("FILE")
-        .value_hint(ValueHint::FilePath)
-        .env("CHRONIK_CONFIG")
-        .help(
-            "Configuration file: TOML with the setting names as keys, or a Kafka server.properties",
-        )
+    arg_of::<NodeFileFlag>()
+}
+
+#[derive(clap::Args, Default)]
+struct SetFlag {
+    /// Any setting by its name; repeatable. A secret is refused: put it into the file or a variable
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
 }
 
 /// Adds the flag of every setting that has one, and `--set`.
 pub(crate) fn with_settings(command: Command) -> Command {
-    let set = Arg::new("set")
-        .long("set")
-        .value_name("NAME=VALUE")
-        .action(ArgAction::Append)
-        .help("Any setting by its name; repeatable. A secret is refused: put it into the file or a variable");
+    let set = arg_of::<SetFlag>();
     with_flags(command, SETTINGS.iter()).arg(set)
 }
 
@@ -151,13 +151,7 @@ pub(crate) fn read_with_defaults(
     defaults: RawSettings,
 ) -> Result<Configured, Failure> {
     let mut flags = RawSettings::new();
-    for pair in args
-        .try_get_many::<String>("set")
-        .ok()
-        .flatten()
-        .into_iter()
-        .flatten()
-    {
+    for pair in parsed_or_default::<SetFlag>(args).set {
         let pair = pair.split_once('=');
         let (name, value) = pair.ok_or_else(|| usage("--set needs NAME=VALUE".to_owned()))?;
         flags.push((name.trim().to_owned(), value.to_owned(), Source::Flag));

@@ -7,15 +7,22 @@ use clap::{Arg, ArgMatches};
 
 use super::output::note;
 use super::{Failure, Outcome};
-use crate::args::flag;
+use crate::args::{arg_of, parsed};
+
+#[derive(clap::Args)]
+pub(crate) struct YesFlag {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
 
 pub(crate) fn yes_flag() -> Arg {
-    flag("yes", "Do not ask for confirmation")
+    arg_of::<YesFlag>()
 }
 
 /// Whether to prompt for confirmation: standard input and standard error are terminals, and `--yes` was not passed.
 pub(crate) fn asks(args: &ArgMatches) -> bool {
-    !args.get_flag("yes") && io::stdin().is_terminal() && io::stderr().is_terminal()
+    !parsed::<YesFlag>(args).yes && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Shows the plan of an action that cannot be undone, and fails unless the operator accepts it. `verb` names the action

@@ -20,16 +20,19 @@ mod tls;
 
 use chronik_client::{Client, ClientError, ClientOptions, Security};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 use super::Failure;
 use super::output::note;
+use crate::args::{arg_of, parsed, parsed_or_default};
+use crate::config_sources::NodeFileFlag;
 use crate::usage;
 use profiles::Profiles;
 use registry::RegistrySettings;
 pub(crate) use settings::has_variable;
 use settings::{BOOTSTRAP, COMMAND_CONFIG, Settings};
 
+pub(crate) const PROFILE: &str = "profile";
 /// The heading of the connection options in `--help`.
 pub(crate) const HEADING: &str = "Connection options";
 pub(crate) const REGISTRY_HEADING: &str = "Schema registry options";
@@ -42,6 +45,23 @@ pub(crate) struct Target {
     /// The file with the certificate authorities that the connection trusts.
     pub(crate) ca_file: Option<String>,
     pub(crate) registry: RegistrySettings,
+}
+
+/// The options that name the target cluster of `topic copy`.
+#[derive(clap::Args)]
+pub(crate) struct TargetFlags {
+    /// Connect to the target and its registry with this profile
+    #[arg(long, value_name = "NAME")]
+    target_profile: Option<String>,
+    /// Brokers of the target
+    #[arg(long, value_name = "HOST:PORT,...")]
+    target_bootstrap: Option<String>,
+    /// A client.properties with the target's TLS, login and registry
+    #[arg(long, value_name = "FILE")]
+    target_command_config: Option<String>,
+    /// The target's schema registry [default: the one that its nodes run]
+    #[arg(long, value_name = "URL", requires = "target-cluster")]
+    target_registry_url: Option<String>,
 }
 
 impl Target {
@@ -65,15 +85,21 @@ impl Target {
 
     /// Builds the target for the cluster that the `--target-` options of `topic copy` name. Returns `None` if they name
     /// none. Like [`Self::of_source`], it inherits nothing from the connection options.
-    pub(crate) fn of_copy(args: &ArgMatches) -> Result<Option<Self>, Failure> {
-        let given = |name: &str| args.get_one::<String>(&format!("target-{name}"));
-        if ["profile", BOOTSTRAP, COMMAND_CONFIG].map(given) == [None; 3] {
+    pub(crate) fn of_copy(options: &TargetFlags) -> Result<Option<Self>, Failure> {
+        let profile = &options.target_profile;
+        let bootstrap = &options.target_bootstrap;
+        let file = &options.target_command_config;
+        if [profile, bootstrap, file] == [&None; 3] {
             return Ok(None);
         }
-        let profile = given("profile").map(|name| Profiles::load()?.get(name));
+        let profile = profile.as_ref().map(|name| Profiles::load()?.get(name));
         let mut settings = profile.transpose()?.unwrap_or_default();
-        for name in [BOOTSTRAP, COMMAND_CONFIG, settings::REGISTRY_URL] {
-            if let Some(value) = given(name) {
+        for (name, value) in [
+            (BOOTSTRAP, bootstrap),
+            (COMMAND_CONFIG, file),
+            (settings::REGISTRY_URL, &options.target_registry_url),
+        ] {
+            if let Some(value) = value {
                 settings.set(name, value);
             }
         }
@@ -133,17 +159,20 @@ impl Target {
     }
 }
 
+#[derive(clap::Args)]
+struct ProfileFlag {
+    /// Connect with the settings that `chronik profile set` saved under this name
+    #[arg(long, value_name = "NAME", env = "CHRONIK_PROFILE")]
+    profile: Option<String>,
+}
+
 /// Adds the connection options to every command that has `--bootstrap`.
 pub(crate) fn with_options(command: Command) -> Command {
     let has = |id: &str| command.get_arguments().any(|arg| arg.get_id() == id);
     if !has(BOOTSTRAP) || has(COMMAND_CONFIG) {
         return command.mut_subcommands(with_options);
     }
-    let profile = Arg::new("profile")
-        .long("profile")
-        .value_name("NAME")
-        .env("CHRONIK_PROFILE")
-        .help("Connect with the settings that `chronik profile set` saved under this name");
+    let profile = arg_of::<ProfileFlag>();
     let options = std::iter::once(profile).chain(settings::options());
     command
         .args(options.map(|option| option.help_heading(HEADING)))
@@ -153,6 +182,23 @@ pub(crate) fn with_options(command: Command) -> Command {
 /// Adds the options that name a schema registry.
 pub(crate) fn with_registry_options(command: Command) -> Command {
     command.args(settings::registry_options().map(|option| option.help_heading(REGISTRY_HEADING)))
+}
+
+/// Whether the user has given `--bootstrap` or its variable.
+pub(crate) fn has_address(args: &ArgMatches) -> bool {
+    args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue)
+}
+
+/// Whether an option is on the command line, and does not come from a variable or a default.
+pub(crate) fn is_on_command_line(args: &ArgMatches, option: &str) -> bool {
+    args.value_source(option) == Some(ValueSource::CommandLine)
+}
+
+/// The first option on the command line that names a cluster.
+pub(crate) fn option_naming_cluster(args: &ArgMatches) -> Option<&'static str> {
+    [BOOTSTRAP, PROFILE, COMMAND_CONFIG]
+        .into_iter()
+        .find(|option| is_on_command_line(args, option))
 }
 
 fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
@@ -165,10 +211,10 @@ fn layered_on(
     args: &ArgMatches,
     profiles: impl Fn() -> Result<Profiles, Failure>,
 ) -> Result<Settings, Failure> {
-    let profile = args.get_one::<String>("profile");
-    let profile = profile.filter(|name| !name.is_empty());
-    let has_address = args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
-    if args.value_source(COMMAND_CONFIG) == Some(ValueSource::CommandLine)
+    let ProfileFlag { profile } = parsed(args);
+    let profile = profile.as_ref().filter(|name| !name.is_empty());
+    let has_address = has_address(args);
+    if is_on_command_line(args, COMMAND_CONFIG)
         && args
             .get_one::<String>(COMMAND_CONFIG)
             .is_some_and(String::is_empty)
@@ -180,7 +226,7 @@ fn layered_on(
     let complete = |profile| with_properties(profile, has_address)?.with_explicit_protocol();
     let mut settings = Settings::default();
     for source in [ValueSource::EnvVariable, ValueSource::CommandLine] {
-        if let Some(name) = profile.filter(|_| args.value_source("profile") == Some(source)) {
+        if let Some(name) = profile.filter(|_| args.value_source(PROFILE) == Some(source)) {
             let profile = complete(profiles()?.get(name)?)?;
             settings.forget_registry_of_other_cluster(&profile);
             settings.overlay(profile);
@@ -190,9 +236,7 @@ fn layered_on(
             has_address,
         )?);
     }
-    let has_node_file = args
-        .try_contains_id(super::config_sources::FILE)
-        .unwrap_or(false);
+    let has_node_file = parsed_or_default::<NodeFileFlag>(args).node_file.is_some();
     let names_node = has_node_file && !has_address;
     if profile.is_some() || names_node || settings.get(COMMAND_CONFIG).is_some() {
         return Ok(settings);

@@ -23,7 +23,7 @@ use chronik_io::sync::Mutex;
 use chronik_io::{Clock, ExitCode};
 use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId, Timestamp};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
-use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{ArgGroup, ArgMatches, Command, value_parser};
 
 use self::member::Member;
 use self::printer::Printer;
@@ -33,12 +33,114 @@ use super::format::Format;
 use super::time::parse_duration;
 use super::timestamps::parse_time_option;
 use super::{Failure, Outcome, cluster, output, partitions};
-use crate::args::flag;
+use crate::args::{args_of, parsed};
 use crate::signals::Signals;
 use cluster::explain;
 
 const INTERRUPTED: &str = "before the interruption";
 const FLUSH_AFTER_SIGNAL_MAX: Duration = Duration::from_secs(20);
+
+#[derive(clap::Args)]
+struct Options {
+    /// Topics to consume from
+    #[arg(value_name = "TOPIC", required = true, num_args = 1..)]
+    topic: Vec<String>,
+    /// Join this consumer group, commit what is printed, and wait for new records; a start position applies only to
+    /// partitions without a committed offset
+    #[arg(long, short = 'g', value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(conflicts_with_all = ["partition", "last", "to"])]
+    group: Option<String>,
+    /// Join this share group and consume as from a queue: a record is accepted once it is printed, and the others are
+    /// released. A new group starts at the latest offset unless its share.auto.offset.reset is set
+    #[arg(long, value_name = "GROUP", value_parser = NonEmptyStringValueParser::new(), conflicts_with = "group")]
+    share_group: Option<String>,
+    /// Start at the earliest offset
+    #[arg(long)]
+    from_beginning: bool,
+    /// Start at this offset in each partition; -N is N offsets before its end
+    #[arg(
+        long,
+        short = 'o',
+        value_name = "N|-N|earliest|latest",
+        allow_negative_numbers = true
+    )]
+    #[arg(value_parser = parse_offset)]
+    offset: Option<Position>,
+    /// Print the newest N records of all partitions together, the oldest first
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000))]
+    #[arg(conflicts_with_all = ["count", "to"])]
+    last: Option<u32>,
+    /// Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, now, or milliseconds
+    /// since 1970
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    from: Option<String>,
+    /// Stop before the first record at or after TIME, or at the end of the partition
+    #[arg(
+        long,
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        conflicts_with = "follow",
+        requires = "start"
+    )]
+    to: Option<String>,
+    /// Stop after N records; fail if there are fewer
+    #[arg(long, short = 'n', short_alias = 'c', value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    /// Stop after this time, such as 5s; with --count, wait up to this long for new records
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    timeout: Option<Duration>,
+    /// Keep waiting for new records at the end of the topic
+    #[arg(long)]
+    follow: bool,
+    /// Stop at the end of the topic, also in a group
+    #[arg(long, short = 'e', conflicts_with = "follow")]
+    exit_at_end: bool,
+    /// read_committed skips aborted transactions, and a partition ends at its first open transaction [default:
+    /// read_committed]
+    #[arg(long, value_name = "LEVEL", value_parser = isolation_level())]
+    isolation_level: Option<IsolationLevel>,
+    /// Output format of each record; see the placeholders below
+    #[arg(long, short = 'f', value_name = "TEXT", value_parser = parse_format)]
+    #[arg(conflicts_with = "fields")]
+    format: Option<Format>,
+    /// Print the timestamp before the value
+    #[arg(long)]
+    show_timestamp: bool,
+    /// Print the topic before the value
+    #[arg(long)]
+    show_topic: bool,
+    /// Print the partition before the value
+    #[arg(long)]
+    show_partition: bool,
+    /// Print the offset before the value
+    #[arg(long)]
+    show_offset: bool,
+    /// Print the key before the value
+    #[arg(long)]
+    show_key: bool,
+    /// Print the headers before the value
+    #[arg(long)]
+    show_headers: bool,
+    /// Text to print for a null key or value
+    #[arg(long, value_name = "TEXT", default_value = "null")]
+    null_value: String,
+}
+
+fn isolation_level() -> impl TypedValueParser<Value = IsolationLevel> {
+    PossibleValuesParser::new(["read_uncommitted", "read_committed"]).map(|level| {
+        match level.as_str() {
+            "read_committed" => IsolationLevel::ReadCommitted,
+            _ => IsolationLevel::ReadUncommitted,
+        }
+    })
+}
+
+fn parse_format(text: &str) -> Result<Format, String> {
+    match text {
+        "json" => Err("this would print the word json for each record; pass --json".to_owned()),
+        _ => Format::parse(text),
+    }
+}
 
 pub(crate) fn command() -> Command {
     let command = Command::new("consume")
@@ -62,144 +164,30 @@ pub(crate) fn command() -> Command {
              %% a percent sign; escapes \\n, \\r, \\t, \\0, \\\\.\n\
              Exit codes: 0 all requested records were printed; 1 an error, too few records, or a timeout.",
         )
-        .arg(Arg::new("TOPIC").required(true).num_args(1..).help("Topics to consume from"))
+        .args(args_of::<Options>())
         .arg(partitions::option("Consume only these partitions of each topic; repeatable"))
+        .group(ArgGroup::new("start")
+        .args(["from_beginning", "offset", "from", "last"]))
         .arg(
-            Arg::new("group")
-                .long("group")
-                .short('g')
-                .value_name("GROUP")
-                .value_parser(NonEmptyStringValueParser::new())
-                .conflicts_with_all(["partition", "last", "to"])
-                .help("Join this consumer group, commit what is printed, and wait for new records; a start position \
-                       applies only to partitions without a committed offset"),
-        )
-        .arg(
-            Arg::new("share-group")
-                .long("share-group")
-                .value_name("GROUP")
-                .value_parser(NonEmptyStringValueParser::new())
-                .conflicts_with("group")
-                .help("Join this share group and consume as from a queue: a record is accepted once it is printed, \
-                       and the others are released. A new group starts at the latest offset unless its \
-                       share.auto.offset.reset is set"),
-        )
-        .arg(flag("from-beginning", "Start at the earliest offset"))
-        .arg(
-            Arg::new("offset")
-                .long("offset")
-                .short('o')
-                .value_name("N|-N|earliest|latest")
-                .allow_negative_numbers(true)
-                .value_parser(parse_offset)
-                .help("Start at this offset in each partition; -N is N offsets before its end"),
-        )
-        .arg(
-            Arg::new("last")
-                .long("last")
-                .value_name("N")
-                .value_parser(value_parser!(u32).range(1..=1_000_000))
-                .conflicts_with_all(["count", "to"])
-                .help("Print the newest N records of all partitions together, the oldest first"),
-        )
-        .arg(
-            Arg::new("from")
-                .long("from")
-                .value_name("TIME")
-                .allow_hyphen_values(true)
-                .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, \
-                       now, or milliseconds since 1970"),
-        )
-        .group(ArgGroup::new("start").args(["from-beginning", "offset", "from", "last"]))
-        .arg(
-            Arg::new("to")
-                .long("to")
-                .value_name("TIME")
-                .allow_hyphen_values(true)
-                .conflicts_with("follow")
-                .requires("start")
-                .help("Stop before the first record at or after TIME, or at the end of the partition"),
-        )
-        .arg(
-            Arg::new("count")
-                .long("count")
-                .short('n')
-                .short_alias('c')
-                .value_name("N")
-                .value_parser(value_parser!(u64).range(1..))
-                .help("Stop after N records; fail if there are fewer"),
-        )
-        .arg(
-            Arg::new("timeout")
-                .long("timeout")
-                .value_name("DURATION")
-                .value_parser(parse_duration)
-                .help("Stop after this time, such as 5s; with --count, wait up to this long for new records"),
-        )
-        .arg(flag("follow", "Keep waiting for new records at the end of the topic"))
-        .arg(
-            flag("exit-at-end", "Stop at the end of the topic, also in a group")
-                .short('e')
-                .conflicts_with("follow"),
-        )
-        .arg(
-            Arg::new("isolation-level")
-                .long("isolation-level")
-                .value_name("LEVEL")
-                .value_parser(PossibleValuesParser::new(["read_uncommitted", "read_committed"]).map(
-                    |level| match level.as_str() {
-                        "read_committed" => IsolationLevel::ReadCommitted,
-                        _ => IsolationLevel::ReadUncommitted,
-                    },
-                ))
-                .default_value("read_committed")
-                .help("read_committed skips aborted transactions, and a partition ends at its first open transaction"),
-        )
-        .arg(
-            flag("json", "Print each record as one line of JSON")
+            output::json_flag().help("Print each record as one line of JSON")
                 .short('J')
                 .conflicts_with_all(["format", "fields"]),
         )
-        .arg(
-            Arg::new("format")
-                .long("format")
-                .short('f')
-                .value_name("TEXT")
-                .value_parser(|text: &str| match text {
-                    "json" => Err("this would print the word json for each record; pass --json".to_owned()),
-                    _ => Format::parse(text),
-                })
-                .conflicts_with("fields")
-                .help("Output format of each record; see the placeholders below"),
-        )
-        .arg(flag("show-timestamp", "Print the timestamp before the value"))
-        .arg(flag("show-topic", "Print the topic before the value"))
-        .arg(flag("show-partition", "Print the partition before the value"))
-        .arg(flag("show-offset", "Print the offset before the value"))
-        .arg(flag("show-key", "Print the key before the value"))
-        .arg(flag("show-headers", "Print the headers before the value"))
         .group(
             ArgGroup::new("fields")
                 .args([
-                    "show-timestamp",
-                    "show-topic",
-                    "show-partition",
-                    "show-offset",
-                    "show-key",
-                    "show-headers",
+                    "show_timestamp",
+                    "show_topic",
+                    "show_partition",
+                    "show_offset",
+                    "show_key",
+                    "show_headers",
                 ])
                 .multiple(true),
         )
-        .arg(
-            Arg::new("null-value")
-                .long("null-value")
-                .value_name("TEXT")
-                .default_value("null")
-                .help("Text to print for a null key or value"),
-        )
-        .args(selection::options())
+
         .arg(cluster::bootstrap());
-    with_registry_options(command)
+    with_registry_options(selection::with_options(command))
 }
 
 /// A value of `--offset`.
@@ -227,7 +215,9 @@ pub(crate) fn parse_offset(text: &str) -> Result<Position, String> {
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
     let now = Clock::real().wall().as_millis();
     let plan = Plan::new(args, now).map_err(|text| Failure::new(ExitCode::Usage, text))?;
-    if plan.start == Start::Latest && plan.stop == Stop::HighWatermark && !args.contains_id("group")
+    if plan.start == Start::Latest
+        && plan.stop == Stop::HighWatermark
+        && parsed::<Options>(args).group.is_none()
     {
         output::note(
             "note: reading starts at the end of the topic; pass --from-beginning for its records",
@@ -251,41 +241,40 @@ struct Plan {
 
 impl Plan {
     fn new(args: &ArgMatches, now: i64) -> Result<Self, String> {
-        if let Some(group) = args.get_one::<String>("share-group") {
+        let flags: Options = parsed(args);
+        if let Some(group) = &flags.share_group {
             share::check_options(args, group)?;
         }
-        let time = |name| -> Result<Option<Timestamp>, String> {
-            let Some(text) = args.get_one::<String>(name) else {
+        let time = |name, text: &Option<String>| -> Result<Option<Timestamp>, String> {
+            let Some(text) = text else {
                 return Ok(None);
             };
             let millis = parse_time_option(name, text, now)?;
             Ok(Some(Timestamp::from_millis(millis)))
         };
-        let position = args.get_one::<Position>("offset").copied();
-        let last = args.get_one::<u32>("last").map(|count| *count as usize);
-        let (start, before_end) = match (time("from")?, position) {
+        let position = flags.offset;
+        let last = flags.last.as_ref().map(|count| *count as usize);
+        let (start, before_end) = match (time("from", &flags.from)?, position) {
             (Some(time), _) => (Start::Time(time), None),
             (None, Some(Position::At(start))) => (start, None),
             (None, Some(Position::BeforeEnd(count))) => (Start::Earliest, Some(count)),
-            (None, None) if args.get_flag("from-beginning") || last.is_some() => {
-                (Start::Earliest, None)
-            }
+            (None, None) if flags.from_beginning || last.is_some() => (Start::Earliest, None),
             (None, None) => (Start::Latest, None),
         };
-        let is_member = args.contains_id("group");
+        let is_member = flags.group.is_some();
         if is_member && (before_end.is_some() || matches!(start, Start::Offset(_))) {
             return Err("with --group, --offset must be earliest or latest; `chronik group reset-offsets` moves a \
                         group".to_owned());
         }
-        let count = args.get_one("count").copied();
-        let timeout = args.get_one("timeout").copied();
+        let count = flags.count;
+        let timeout = flags.timeout;
         // Starting at the latest offset implies following, because stopping at the end would never read a record.
-        let follows = args.get_flag("follow")
+        let follows = flags.follow
             || is_member
             || start == Start::Latest
             || (count.is_some() && timeout.is_some());
-        let follows = follows && !args.get_flag("exit-at-end");
-        let stop = match time("to")? {
+        let follows = follows && !flags.exit_at_end;
+        let stop = match time("to", &flags.to)? {
             Some(time) => Stop::Time(time),
             None if follows => Stop::Never,
             None => Stop::HighWatermark,
@@ -414,8 +403,9 @@ async fn read(
     printer: &mut Printer,
     member: &mut Option<(Joined, Signals)>,
 ) -> Result<&'static str, Failure> {
+    let flags: Options = parsed(args);
     const END: &str = "before the end of the topic";
-    let topics = args.get_many::<String>("TOPIC").into_iter().flatten();
+    let topics = flags.topic.iter();
     let mut topics: Vec<String> = topics.cloned().collect();
     topics.sort();
     topics.dedup();
@@ -433,11 +423,13 @@ async fn read(
         selected.push((topic.clone(), ids));
     }
     let options = FetcherOptions {
-        isolation: *args.get_one("isolation-level").expect("clap has a default"),
+        isolation: flags
+            .isolation_level
+            .unwrap_or(IsolationLevel::ReadCommitted),
         ..FetcherOptions::default()
     };
-    let share_group = args.get_one::<String>("share-group");
-    if let Some(group) = share_group.or_else(|| args.get_one("group")) {
+    let share_group = flags.share_group.as_ref();
+    if let Some(group) = share_group.or(flags.group.as_ref()) {
         let signals = Signals::install()?;
         let joining = match share_group {
             Some(_) => Joined::Share(Box::new(ShareMember::new(client, group, topics))),

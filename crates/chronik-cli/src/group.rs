@@ -14,14 +14,23 @@ use std::time::Duration;
 use chronik_client::{JobAction, ResetScope};
 use chronik_types::words::{shell_word, some_of};
 use chronik_types::{ErrorCode, PartitionId};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 
 use super::{Failure, Outcome, cluster, output};
+use crate::args::{args_of, parsed};
 use crate::confirm::yes_flag;
+use crate::group::jobs::RetryOptions;
 use crate::{guard, usage};
 
 /// How long to wait for the group coordinator, and for the partition leaders, when calculating consumer lag.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(clap::Args)]
+struct Options {
+    /// Groups to delete
+    #[arg(value_name = "NAME", num_args = 1.., required = true)]
+    name: Vec<String>,
+}
 
 pub(crate) fn command() -> Command {
     Command::new("group")
@@ -35,12 +44,7 @@ pub(crate) fn command() -> Command {
         .subcommand(
             Command::new("delete")
                 .about("Delete empty groups and their committed offsets")
-                .arg(
-                    Arg::new("NAME")
-                        .num_args(1..)
-                        .required(true)
-                        .help("Groups to delete"),
-                )
+                .args(args_of::<Options>())
                 .arg(yes_flag())
                 .arg(output::json_flag())
                 .arg(cluster::bootstrap()),
@@ -49,10 +53,7 @@ pub(crate) fn command() -> Command {
 }
 
 fn json_flag() -> Arg {
-    Arg::new("json")
-        .long("json")
-        .action(ArgAction::SetTrue)
-        .help("Print one line of JSON instead of a table")
+    output::json_flag().help("Print one line of JSON instead of a table")
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
@@ -63,18 +64,13 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         Some(("delete-offsets", args)) => cluster::run(delete_offsets::run(args)),
         Some(("delete", args)) => cluster::run(delete(args)),
         Some(("jobs", args)) => cluster::run(jobs::list(args)),
-        Some(("retry", args)) if args.get_flag("cancel") => {
+        Some(("retry", args)) if parsed::<RetryOptions>(args).cancel => {
             cluster::run(jobs::change(args, JobAction::CancelRetry))
         }
         Some(("retry", args)) => cluster::run(jobs::change(args, JobAction::Retry)),
         Some(("discard", args)) => cluster::run(jobs::change(args, JobAction::Discard)),
         _ => unreachable!("clap requires one of the subcommands"),
     }
-}
-
-fn name(args: &ArgMatches) -> String {
-    let name: &String = args.get_one("NAME").expect("clap requires the name");
-    name.clone()
 }
 
 /// Reads `TOPIC` or `TOPIC:0,2`.
@@ -92,9 +88,8 @@ fn parse_scope(text: &str) -> Result<ResetScope, Failure> {
 }
 
 async fn delete(args: &ArgMatches) -> Outcome {
-    let names = args
-        .get_many::<String>("NAME")
-        .expect("clap requires a name");
+    let options: Options = parsed(args);
+    let names = options.name.iter();
     let client = cluster::connect(args).await?;
     let mut effects = vec![format!(
         "this deletes the committed offsets of {}",

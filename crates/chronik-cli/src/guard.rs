@@ -12,6 +12,8 @@ use chronik_types::ErrorCode;
 use chronik_types::words::{counted, shell_word};
 use clap::ArgMatches;
 
+use crate::args::parsed;
+use crate::confirm::YesFlag;
 use crate::confirm::{asks, confirm, prompt, unconfirmed};
 use crate::output::{note, printable};
 use crate::remote::shorter_window;
@@ -55,7 +57,7 @@ pub(crate) fn before_loss(
     note(&format!("{prefix}{}", undo.text));
     if asks(args) {
         prompt("", verb)
-    } else if args.get_flag("yes") || (undo.is_possible && loss == Loss::Intended) {
+    } else if parsed::<YesFlag>(args).yes || (undo.is_possible && loss == Loss::Intended) {
         Ok(())
     } else {
         Err(unconfirmed())
@@ -163,7 +165,7 @@ pub(crate) async fn before_settings(
     }
     let counted = preview_settings(client, target, changes).await;
     let is_shown = (asks(args) && !counted.lines.is_empty())
-        || (counted.undo.is_some() && !args.get_flag("yes"));
+        || (counted.undo.is_some() && !parsed::<YesFlag>(args).yes);
     if is_shown {
         let loss = (Loss::SideEffect, counted.undo.as_ref());
         before_loss(args, &counted.lines, loss, "change the settings")?;

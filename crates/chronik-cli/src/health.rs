@@ -12,32 +12,43 @@ use chronik_http::{Client, HttpError, Response, Url};
 use chronik_settings::{Endpoint, HTTP_LISTENER, Setting, parse_endpoints};
 use chronik_tls::rustls::ClientConfig;
 use chronik_tls::{Store, TlsSettings};
-use clap::{ArgGroup, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{Failure, Outcome, cluster, config_sources, output};
-use crate::args::{duration, flag, option, positive_duration, value};
+use crate::args::{args_of, duration, parsed, positive_duration};
 use crate::cluster_folder::CONFIG;
+use crate::config_sources::NodeFileFlag;
 use crate::service_user::CONFIG_DIR;
 use crate::{failure, usage};
 
 const LISTENER: &str = name::HTTP_LISTENER;
 const POLL: Duration = Duration::from_millis(200);
 
-/// The flags that select a check other than readiness, with their routes.
-const CHECKS: [(&str, &str, &str); 3] = [
-    ("live", "/livez", "Check only that the process responds"),
-    (
-        "caught-up",
-        "/caught-up",
-        "Check that all replicas of the node are in sync",
-    ),
-    (
-        "can-restart",
-        "/can-restart",
-        "Check that the node can be stopped without interrupting the service",
-    ),
-];
+#[derive(clap::Args)]
+struct Options {
+    /// Check only that the process responds
+    #[arg(long, group = "check")]
+    live: bool,
+    /// Check that all replicas of the node are in sync
+    #[arg(long, group = "check")]
+    caught_up: bool,
+    /// Check that the node can be stopped without interrupting the service
+    #[arg(long, group = "check")]
+    can_restart: bool,
+    /// Repeat the check for up to this long until it succeeds
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    wait: Option<Duration>,
+    /// Time limit for one check
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = positive_duration)]
+    timeout: Duration,
+    /// The node's HTTP listener [default: chronik.http.listener]
+    #[arg(long, value_name = "HOST:PORT")]
+    http: Option<String>,
+    /// Use HTTPS and trust this CA [default: with chronik.http.tls, the node's trust store]
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<String>,
+}
 
 pub(crate) fn command() -> Command {
     Command::new("health")
@@ -48,24 +59,8 @@ pub(crate) fn command() -> Command {
              Exit codes: 0 yes; 1 no, or the node does not respond.\n\
              Example: chronik health --wait 30s",
         )
-        .args(CHECKS.map(|(name, _, help)| flag(name, help)))
-        .group(ArgGroup::new("check").args(CHECKS.map(|(name, ..)| name)))
+        .args(args_of::<Options>())
         .args([
-            option("wait", "DURATION", "Repeat the check for up to this long until it succeeds")
-                .value_parser(duration),
-            option("timeout", "DURATION", "Time limit for one check")
-                .default_value("5s")
-                .value_parser(positive_duration),
-            option(
-                "http",
-                "HOST:PORT",
-                "The node's HTTP listener [default: chronik.http.listener]",
-            ),
-            option(
-                "tls-ca",
-                "FILE",
-                "Use HTTPS and trust this CA [default: with chronik.http.tls, the node's trust store]",
-            ),
             config_sources::file_option().help("The node's configuration file"),
             output::json_flag(),
         ])
@@ -77,7 +72,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 
 async fn report(args: &ArgMatches) -> Outcome {
     let probe = Probe::new(args)?;
-    let wait = args.get_one::<Duration>("wait").copied();
+    let wait = parsed::<Options>(args).wait;
     let deadline = Instant::now() + wait.unwrap_or_default();
     let (is_healthy, detail) = loop {
         let (is_healthy, detail) = probe.check().await;
@@ -86,12 +81,12 @@ async fn report(args: &ArgMatches) -> Outcome {
         }
         tokio::time::sleep(POLL).await;
     };
-    if is_healthy || args.get_flag("json") {
+    if is_healthy || output::is_json(args) {
         let json = json!({ "check": probe.route, "healthy": is_healthy, "detail": detail });
         // Use an output that does not exit on a closed pipe, and ignore write errors. Otherwise a closed pipe could
         // turn a failed check into exit code 0.
         let mut out = output::Output::with_clean_up();
-        let written = if args.get_flag("json") {
+        let written = if output::is_json(args) {
             out.json(&json)
         } else {
             out.line(&detail)
@@ -114,16 +109,18 @@ struct Probe {
 
 impl Probe {
     fn new(args: &ArgMatches) -> Result<Self, Failure> {
-        let file = args.get_one(config_sources::FILE).map(String::as_str);
+        let options: Options = parsed(args);
+        let NodeFileFlag { node_file } = parsed(args);
+        let file = node_file.as_deref();
         let mut settings = config_sources::read_unvalidated(file)?;
-        if file.is_none() && !args.contains_id("http") && !settings.contains_key(LISTENER) {
+        if file.is_none() && options.http.is_none() && !settings.contains_key(LISTENER) {
             // Use the installed service's file if it turns on HTTPS. Only root and the service can read that file.
             let installed =
                 config_sources::read_unvalidated(Some(&format!("{CONFIG_DIR}/{CONFIG}")));
             settings = installed.ok().filter(has_https).unwrap_or(settings);
         }
         let default = Setting::by_name(LISTENER).map_or("", |setting| setting.default);
-        let address = args.get_one("http").or_else(|| settings.get(LISTENER));
+        let address = options.http.as_ref().or_else(|| settings.get(LISTENER));
         let endpoints = parse_endpoints(address.map_or(default, String::as_str));
         let endpoint = endpoints.map_err(|error| usage(error.to_string()))?.pop();
         let mut endpoint = endpoint.ok_or_else(|| {
@@ -137,12 +134,16 @@ impl Probe {
             };
             endpoint.host = loopback.to_owned();
         }
-        let chosen = CHECKS.iter().find(|(name, ..)| args.get_flag(name));
-        let route = chosen.map_or("/readyz", |(_, route, _)| *route);
+        let route = match (options.live, options.caught_up, options.can_restart) {
+            (true, ..) => "/livez",
+            (_, true, _) => "/caught-up",
+            (.., true) => "/can-restart",
+            _ => "/readyz",
+        };
         let client = Client {
             proxies: chronik_http::Proxies::NONE,
-            tls: tls(&settings, args.get_one("tls-ca"), &endpoint)?,
-            timeout: value(args, "timeout"),
+            tls: tls(&settings, options.tls_ca.as_ref(), &endpoint)?,
+            timeout: options.timeout,
         };
         let scheme = client.tls.as_ref().map_or("http", |_| "https");
         let url = Url::parse(&format!("{scheme}://{}{route}", endpoint.address()));

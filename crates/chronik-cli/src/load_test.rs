@@ -8,49 +8,54 @@ use std::time::Duration;
 
 use chronik_client::{Client, ClientError};
 use chronik_verify::{TemporaryTopic, TopicOptions};
-use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 
 use super::output::note;
 use super::{Failure, Outcome, cluster};
-use crate::args::{flag, option, value};
+use crate::args::{args_of, parsed};
 use crate::signals::Signals;
+use crate::topic::parse_config;
 use crate::{failure, usage};
 
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The options that [`topic_options`] and [`with_topic`] read.
-pub(crate) fn topic_args(partitions: &'static str, partitions_max: i64) -> [Arg; 4] {
-    let config = |text: &str| match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("expected NAME=VALUE"),
-    };
-    [
-        option("partitions", "N", "Partitions of the topic")
-            .default_value(partitions)
-            .value_parser(value_parser!(i32).range(1..=partitions_max)),
-        option(
-            "replication-factor",
-            "N",
-            "Replicas of each partition [default: 3, or the number of brokers if lower]",
-        )
-        .value_parser(value_parser!(i16).range(1..)),
-        option(
-            "topic-config",
-            "NAME=VALUE",
-            "Configuration of the topic, such as min.insync.replicas=2; repeatable",
-        )
-        .action(ArgAction::Append)
-        .value_parser(config),
-        flag("keep-topic", "Do not delete the topic afterwards"),
-    ]
+#[derive(clap::Args)]
+pub(crate) struct TopicFlags {
+    /// Partitions of the topic
+    #[arg(long, value_name = "N", default_value = "1", value_parser = value_parser!(i32).range(1..))]
+    pub(crate) partitions: i32,
+    /// Replicas of each partition [default: 3, or the number of brokers if lower]
+    #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    pub(crate) replication_factor: Option<i16>,
+    /// Configuration of the topic, such as min.insync.replicas=2; repeatable
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_config)]
+    pub(crate) topic_config: Vec<(String, String)>,
+    /// Do not delete the topic afterwards
+    #[arg(long)]
+    pub(crate) keep_topic: bool,
+}
+
+/// Adds the options of the test's topic, with the default and the limit of `--partitions`.
+pub(crate) fn with_topic_options(
+    command: Command,
+    partitions: &'static str,
+    partitions_max: i64,
+) -> Command {
+    command
+        .args(args_of::<TopicFlags>())
+        .mut_arg("partitions", |arg| {
+            arg.default_value(partitions)
+                .value_parser(value_parser!(i32).range(1..=partitions_max))
+        })
 }
 
 pub(crate) fn topic_options(args: &ArgMatches) -> TopicOptions {
-    let configs = args.get_many::<(String, String)>("topic-config");
+    let options: TopicFlags = parsed(args);
+
     TopicOptions {
-        partitions: value(args, "partitions"),
-        replication_factor: args.get_one("replication-factor").copied(),
-        configs: configs.into_iter().flatten().cloned().collect(),
+        partitions: options.partitions,
+        replication_factor: options.replication_factor,
+        configs: options.topic_config,
     }
 }
 
@@ -75,7 +80,7 @@ pub(crate) async fn with_topic<T>(
         Err(error) => return Err(cluster::explain(error)),
     };
     let name = &topic.name;
-    if args.get_flag("keep-topic") {
+    if parsed::<TopicFlags>(args).keep_topic {
         note(&format!("kept topic {name}"));
     } else if let Err(cause) = clean_up(signals, topic.delete(client)).await {
         note(&format!(
@@ -105,8 +110,8 @@ pub(crate) struct ResultFile {
 }
 
 impl ResultFile {
-    pub(crate) fn open(args: &ArgMatches, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(path) = args.get_one::<String>(name).cloned() else {
+    pub(crate) fn open(name: &str, path: Option<String>) -> Result<Option<Self>, Failure> {
+        let Some(path) = path else {
             return Ok(None);
         };
         let is_new = std::fs::symlink_metadata(&path).is_err();

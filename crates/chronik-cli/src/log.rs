@@ -8,19 +8,23 @@ use std::path::Path;
 use chronik_io::ExitCode;
 use chronik_io::fs::RealDisk;
 use chronik_log::inspect::{Inspection, inspect};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::output::{Output, json_flag};
+use super::output::{self, Output, json_flag};
 use super::{Failure, Outcome};
+use crate::args::{arg_of, parsed};
+
+#[derive(clap::Args)]
+struct PathArg {
+    /// A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory containing such
+    /// files
+    #[arg(value_name = "PATH")]
+    path: String,
+}
 
 pub(crate) fn command() -> Command {
-    let path = || {
-        Arg::new("PATH")
-            .required(true)
-            .help("A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory \
-                   containing such files")
-    };
+    let path = || arg_of::<PathArg>();
     Command::new("log")
         .about("Inspect or salvage the log segments and journal of a stopped node")
         .subcommand_required(true)
@@ -47,9 +51,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         Some(("salvage", args)) => return salvage::run(args),
         _ => unreachable!("clap requires one of the subcommands"),
     };
-    let path: &String = args.get_one("PATH").expect("clap requires the path");
+    let path = &parsed::<PathArg>(args).path;
     let mut out = Output::new();
-    let as_json = args.get_flag("json");
+    let as_json = output::is_json(args);
     let mut file = String::new();
     let inspection = inspect_path(Path::new(path), |line| match (print, as_json) {
         (false, _) => Ok(()),

@@ -12,7 +12,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use crate::args::{flag, option};
+use crate::args::{arg_of, args_of, parsed};
 use crate::connection::Target;
 use crate::connection::oauth::endpoint::unverified_claims;
 use crate::connection::oauth::saved_login::SavedLogin;
@@ -20,6 +20,7 @@ use crate::connection::profiles::Profiles;
 use crate::connection::settings::{
     self, LOGIN_AUDIENCE, LOGIN_ISSUER, LOGIN_TOKENS, SCOPE, Settings,
 };
+use crate::connection::{PROFILE, is_on_command_line};
 use crate::output::{self, json_flag, note, printable};
 use crate::{Failure, Outcome, cluster, failure, usage};
 
@@ -31,35 +32,37 @@ Example: chronik login --issuer https://id.example/realms/acme --bootstrap kafka
 const OPAQUE: &str =
     "the provider's access tokens are opaque, and a listener can verify only a JWT";
 
+#[derive(clap::Args)]
+struct Options {
+    /// Issuer URL of the provider
+    #[arg(long, value_name = "URL")]
+    issuer: Option<String>,
+    /// Audience to request, for a provider that takes this parameter
+    #[arg(long, value_name = "NAME")]
+    audience: Option<String>,
+    /// Only print a current access token of the saved login, for another client
+    #[arg(long, conflicts_with_all = ["issuer", "audience"])]
+    print_token: bool,
+}
+
+#[derive(clap::Args)]
+struct ProfileFlag {
+    /// Profile of the login [default: the default profile, or else `default`]
+    #[arg(long, value_name = "NAME", env = "CHRONIK_PROFILE")]
+    profile: Option<String>,
+}
+
 pub(crate) fn commands() -> [Command; 2] {
-    let profile = option(
-        "profile",
-        "NAME",
-        "Profile of the login [default: the default profile, or else `default`]",
-    )
-    .env("CHRONIK_PROFILE");
+    let profile = arg_of::<ProfileFlag>();
     let bootstrap = cluster::bootstrap().default_value(None::<&str>);
     let saved = std::iter::once(bootstrap).chain(settings::login_options());
     [
         Command::new("login")
             .about("Log in at an OpenID Connect provider, and keep the tokens with a profile")
             .after_help(NOTES)
-            .args([
-                option("issuer", "URL", "Issuer URL of the provider"),
-                option(
-                    "audience",
-                    "NAME",
-                    "Audience to request, for a provider that takes this parameter",
-                ),
-                profile.clone(),
-                flag(
-                    "print-token",
-                    "Only print a current access token of the saved login, for another client",
-                )
-                .conflicts_with_all(["issuer", "audience"]),
-                json_flag(),
-            ])
-            .args(saved.map(|option| option.env(None::<&str>).conflicts_with("print-token"))),
+            .args(args_of::<Options>())
+            .args([profile.clone(), json_flag()])
+            .args(saved.map(|option| option.env(None::<&str>).conflicts_with("print_token"))),
         Command::new("logout")
             .about("Delete and revoke the tokens of `chronik login`")
             .args([profile, json_flag()]),
@@ -68,7 +71,7 @@ pub(crate) fn commands() -> [Command; 2] {
 
 pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
     let (name, profile) = chosen_profile(args)?;
-    if args.get_flag("print-token") {
+    if parsed::<Options>(args).print_token {
         let token = SavedLogin::of(&profile)?
             .token()
             .await
@@ -248,11 +251,9 @@ async fn revoke(login: &SavedLogin, token: &str) -> Result<(), ProviderError> {
 
 /// Returns the name of the selected profile, and its settings, which are empty if it does not exist yet.
 fn chosen_profile(args: &ArgMatches) -> Result<(String, Settings), Failure> {
+    let ProfileFlag { profile } = parsed(args);
     let mut file = Profiles::load()?;
-    let named = args
-        .get_one::<String>("profile")
-        .filter(|name| !name.is_empty())
-        .cloned();
+    let named = profile.as_ref().filter(|name| !name.is_empty()).cloned();
     let name = named
         .or(file.default)
         .unwrap_or_else(|| "default".to_owned());
@@ -261,6 +262,7 @@ fn chosen_profile(args: &ArgMatches) -> Result<(String, Settings), Failure> {
 }
 
 fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<Settings, Failure> {
+    let options: Options = parsed(args);
     let mut given = Settings::given(args, ValueSource::CommandLine)?;
     let named = given.addresses();
     let own = profile.addresses();
@@ -271,15 +273,16 @@ fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<
             "profile {name} has another kind of login; name a new profile with --profile NAME"
         )));
     }
-    if is_other_cluster && args.value_source("profile") != Some(ValueSource::CommandLine) {
+    if is_other_cluster && !is_on_command_line(args, PROFILE) {
         return Err(usage(format!(
             "profile {name} has other brokers; name a new profile with --profile NAME, or pass --profile {} to \
              replace them",
             shell_word(name)
         )));
     }
-    let issuer = args
-        .get_one::<String>("issuer")
+    let issuer = options
+        .issuer
+        .as_ref()
         .map(|url| url.trim())
         .or_else(|| profile.get(LOGIN_ISSUER));
     let issuer = issuer.ok_or_else(|| {
@@ -289,7 +292,7 @@ fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<
     })?;
     given.set(LOGIN_ISSUER, issuer);
     given.set(LOGIN_TOKENS, name);
-    if let Some(audience) = args.get_one::<String>("audience") {
+    if let Some(audience) = &options.audience {
         given.set(LOGIN_AUDIENCE, audience);
     }
     given.make_paths_absolute();

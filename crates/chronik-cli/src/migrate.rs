@@ -13,17 +13,17 @@ mod promote;
 mod status;
 mod verify;
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use chronik_client::{Client, ClientError, ClientOptions};
 use chronik_import::{Error, Finding, Migration, Pattern, QuietOptions, Selection};
 use chronik_settings::quota_value;
 use chronik_types::CollectBTree;
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, ValueHint, value_parser};
+use clap::{Arg, ArgGroup, ArgMatches, Command, ValueHint, value_parser};
 use serde_json::{Value, json};
 
 pub(crate) use self::console::Console;
-use crate::args::{duration, flag, option, value};
+use crate::args::{arg_of, args_of, duration, given, parsed, with_help};
 use crate::connection::Target;
 use crate::{Failure, Outcome, cluster, failure};
 
@@ -44,46 +44,49 @@ pub(crate) fn command() -> Command {
         ])
 }
 
+#[derive(clap::Args)]
+struct SourceOptions {
+    /// Topic names
+    #[arg(value_name = "TOPIC", num_args = 1.., value_delimiter = ',')]
+    topic: Vec<String>,
+    /// All topics of the source, except those of its brokers and of its vendor
+    #[arg(long)]
+    all: bool,
+    /// The topics whose whole name matches
+    #[arg(long = "match", value_name = "REGEX", value_parser = Pattern::parse)]
+    pattern: Option<Pattern>,
+    /// Brokers of the source cluster
+    #[arg(long, value_name = "HOST:PORT,...")]
+    from: Option<String>,
+    /// A Kafka client.properties with the TLS and SASL settings for the source
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    source_config: Option<String>,
+}
+
 /// Adds the options for the source and the topics. Unless `needs_topics` is set, the command applies to all topics by
 /// default, which suits a read-only command.
 fn with_source_and_topics(command: Command, needs_topics: bool) -> Command {
     let command = command
-        .args([
-            Arg::new("TOPIC")
-                .num_args(1..)
-                .value_delimiter(',')
-                .help("Topic names"),
-            flag(
-                "all",
-                "All topics of the source, except those of its brokers and of its vendor",
-            ),
-            option("match", "REGEX", "The topics whose whole name matches")
-                .value_parser(Pattern::parse),
-            exclude_option(),
-            option("from", "HOST:PORT,...", "Brokers of the source cluster"),
-            option(
-                "source-config",
-                "FILE",
-                "A Kafka client.properties with the TLS and SASL settings for the source",
-            )
-            .value_hint(ValueHint::FilePath),
-            flag("quiet", "Do not show progress"),
-        ])
+        .args(args_of::<SourceOptions>())
+        .args([exclude_option(), crate::progress::quiet_flag()])
         .group(
             ArgGroup::new("topics")
-                .args(["TOPIC", "all", "match"])
+                .args(["topic", "all", "pattern"])
                 .required(needs_topics),
         );
     cluster::with_json_and_bootstrap(command)
 }
 
+#[derive(clap::Args)]
+struct ExcludeFlag {
+    /// Leave out these topics: names or regular expressions, separated by commas; repeatable
+    #[arg(long, value_name = "TOPIC")]
+    #[arg(value_parser = |text: &str| Selection::default().exclude(text).map(|()| text.to_owned()))]
+    exclude: Vec<String>,
+}
+
 pub(crate) fn exclude_option() -> Arg {
-    let help =
-        "Leave out these topics: names or regular expressions, separated by commas; repeatable";
-    let check = |text: &str| Selection::default().exclude(text).map(|()| text.to_owned());
-    option("exclude", "TOPIC", help)
-        .action(ArgAction::Append)
-        .value_parser(check)
+    arg_of::<ExcludeFlag>()
 }
 
 fn findings_json(findings: &[Finding]) -> Value {
@@ -93,40 +96,58 @@ fn findings_json(findings: &[Finding]) -> Value {
     findings.collect()
 }
 
+#[derive(clap::Args)]
+struct ReplicationFactorFlag {
+    #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+}
+
 fn replicas_option() -> Arg {
     let help = "Replicas of the topics that are created [default: the target's default, or the source's if higher]";
-    option("replication-factor", "N", help).value_parser(value_parser!(i16).range(1..))
+    arg_of::<ReplicationFactorFlag>().help(help)
+}
+
+#[derive(clap::Args)]
+pub(crate) struct RateFlag {
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
+    pub(crate) rate: Option<u64>,
 }
 
 pub(crate) fn rate_option(help: &'static str) -> Arg {
-    let parse = |text: &str| match quota_value("consumer_byte_rate", text)? {
+    arg_of::<RateFlag>().help(help)
+}
+
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match quota_value("consumer_byte_rate", text)? {
         // Reject a rate below 1 kB, because a small number such as `50` almost always means that the unit was
         // forgotten.
         rate if rate < 1000.0 => Err("the minimum is 1kB; write a unit, as in 50MB".to_owned()),
         rate => Ok(rate as u64),
-    };
-    option("rate", "BYTES", help).value_parser(parse)
+    }
 }
 
-/// Returns the options of `promote` and `back`, which both wait until clients have stopped using the cluster that is
-/// being left. The parameters are the help texts of `--idle` and `--no-groups`.
-fn quiet_args(idle: &'static str, no_groups: &'static str) -> [Arg; 3] {
-    [
-        option("idle", "DURATION", idle)
-            .default_value("2s")
-            .value_parser(duration),
-        option("timeout", "DURATION", "How long to wait for that")
-            .default_value("10m")
-            .value_parser(duration),
-        flag("no-groups", no_groups),
-    ]
+#[derive(clap::Args)]
+struct QuietFlags {
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration)]
+    idle: Duration,
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
+    timeout: Duration,
+    #[arg(long)]
+    no_groups: bool,
+}
+
+/// Adds the options of `promote` and `back`, which both wait until clients have stopped using the cluster that is being
+/// left. The parameters are the help texts of `--idle` and `--no-groups`.
+fn quiet_args(idle: &'static str, no_groups: &'static str) -> Vec<Arg> {
+    with_help::<QuietFlags>(&[idle, "How long to wait for that", no_groups])
 }
 
 fn quiet_options(args: &ArgMatches) -> QuietOptions {
+    let options: QuietFlags = parsed(args);
     QuietOptions {
-        idle: value(args, "idle"),
-        timeout: value(args, "timeout"),
-        brings_groups: !args.get_flag("no-groups"),
+        idle: options.idle,
+        timeout: options.timeout,
+        brings_groups: !options.no_groups,
     }
 }
 
@@ -135,14 +156,15 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     match name {
         "plan" => return plan::run(args),
         "status" => return status::run(args),
-        "promote" if args.get_flag("force") => return promote::force(args),
+        "promote" if parsed::<promote::Options>(args).force => return promote::force(args),
         _ => {}
     }
-    let source = source(args)?.expect("clap requires --from");
+    let source = source(&parsed::<SourceOptions>(args))?.expect("clap requires --from");
     let target = cluster::target(args)?;
     cluster::run(async {
         let target = cluster::connect_to(&target, ClientOptions::default()).await?;
-        let console = Console::new(args);
+        let is_service = name == "copy" && parsed::<copy::Options>(args).service;
+        let console = Console::new(args, is_service);
         let migration = Migration::new(connect_source(&source).await?, target, &console);
         match name {
             "copy" => Box::pin(copy::run(args, &migration, &console)).await,
@@ -153,9 +175,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-fn source(args: &ArgMatches) -> Result<Option<Target>, Failure> {
-    let config = args.get_one::<String>("source-config").map(String::as_str);
-    let from = args.get_one::<String>("from");
+fn source(options: &SourceOptions) -> Result<Option<Target>, Failure> {
+    let config = options.source_config.as_deref();
+    let from = options.from.as_ref();
     from.map(|from| Target::of_source(from, config)).transpose()
 }
 
@@ -184,17 +206,22 @@ pub(crate) fn explain(error: Error) -> Failure {
     })
 }
 
-pub(crate) fn selection(args: &ArgMatches) -> Selection {
-    let names = |id| -> Option<BTreeSet<String>> {
-        Some(args.get_many::<String>(id)?.cloned().collect_btree())
-    };
+/// The topics that the options of a `migrate` command select.
+fn selection(args: &ArgMatches) -> Selection {
+    let options: SourceOptions = parsed(args);
+    Selection {
+        pattern: options.pattern,
+        ..named_selection(args, &options.topic)
+    }
+}
+
+/// The topics in `names`, or all if there are none, without those of `--exclude`.
+pub(crate) fn named_selection(args: &ArgMatches, names: &[String]) -> Selection {
     let mut selection = Selection {
-        names: names("TOPIC"),
-        // `--match` may be undefined, because the restore command also calls this function and has no such option.
-        pattern: args.try_get_one("match").ok().flatten().cloned(),
+        names: given(names).map(|names| names.cloned().collect_btree()),
         ..Selection::default()
     };
-    for text in names("exclude").unwrap_or_default() {
+    for text in parsed::<ExcludeFlag>(args).exclude {
         selection
             .exclude(&text)
             .expect("clap has checked the value");

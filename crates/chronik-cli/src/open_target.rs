@@ -4,16 +4,20 @@ use chronik_access::Restrictions;
 use chronik_client::Client;
 use clap::{Arg, ArgMatches};
 
-use crate::args::flag;
+use crate::args::{arg_of, parsed};
 use crate::{Failure, Outcome, cluster, failure};
 
 const FLAG: &str = "allow-open-target";
 
+#[derive(clap::Args)]
+struct AllowOpenTargetFlag {
+    /// Copy the records also to a cluster that lacks the logins or the ACLs that protect them now
+    #[arg(long)]
+    allow_open_target: bool,
+}
+
 pub(crate) fn allowing_flag() -> Arg {
-    flag(
-        FLAG,
-        "Copy the records also to a cluster that lacks the logins or the ACLs that protect them now",
-    )
+    arg_of::<AllowOpenTargetFlag>()
 }
 
 /// Checks a copy between two running clusters. `brings_acls` is whether the target gets the source's ACLs.
@@ -23,7 +27,7 @@ pub(crate) async fn check(
     target: &Client,
     brings_acls: bool,
 ) -> Outcome {
-    if args.get_flag(FLAG) {
+    if parsed::<AllowOpenTargetFlag>(args).allow_open_target {
         return Ok(());
     }
     check_from(args, restrictions(source).await?, target, brings_acls).await
@@ -36,7 +40,9 @@ pub(crate) async fn check_from(
     target: &Client,
     brings_acls: bool,
 ) -> Outcome {
-    if args.get_flag(FLAG) || !(source.needs_login || source.has_authorizer) {
+    if parsed::<AllowOpenTargetFlag>(args).allow_open_target
+        || !(source.needs_login || source.has_authorizer)
+    {
         return Ok(());
     }
     match source.exposure(restrictions(target).await?, brings_acls) {

@@ -15,12 +15,13 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use chronik_io::ExitCode;
 use chronik_types::NodeId;
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgMatches};
 use serde_json::json;
 
 pub(crate) use self::table::table;
 use self::terminal::Terminal;
 use super::{Failure, Outcome};
+use crate::args::{arg_of, parsed};
 
 /// Standard output.
 pub(crate) struct Output {
@@ -102,12 +103,20 @@ pub(crate) fn json_line(value: &impl serde::Serialize) -> Result<String, Failure
     Ok(escape(&text, &['\n', '\t']).into_owned() + "\n")
 }
 
+#[derive(clap::Args)]
+struct JsonFlag {
+    /// Print one line of JSON
+    #[arg(long)]
+    json: bool,
+}
+
 /// The flag that [`result`] reads.
 pub(crate) fn json_flag() -> Arg {
-    Arg::new("json")
-        .long("json")
-        .action(ArgAction::SetTrue)
-        .help("Print one line of JSON")
+    arg_of::<JsonFlag>()
+}
+
+pub(crate) fn is_json(args: &ArgMatches) -> bool {
+    parsed::<JsonFlag>(args).json
 }
 
 /// Prints the result of each deletion of a topic or group, and fails if any deletion failed. `Ok(false)` means that the
@@ -118,7 +127,7 @@ pub(crate) fn deletions(
     results: &[(&String, Result<bool, String>)],
 ) -> Outcome {
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if is_json(args) {
         let rows = results.iter().map(|(name, result)| {
             json!({ kind: name, "deleted": *result == Ok(true), "error": result.as_ref().err() })
         });
@@ -147,7 +156,7 @@ pub(crate) fn deletions(
 /// Prints the whole result of a command that has `--json`.
 pub(crate) fn result(args: &ArgMatches, json: &impl serde::Serialize, text: &str) -> Outcome {
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if is_json(args) {
         out.json(json)?
     } else {
         out.line(text)?
@@ -158,7 +167,7 @@ pub(crate) fn result(args: &ArgMatches, json: &impl serde::Serialize, text: &str
 /// Like [`result`], but for a text such as a schema or a file of settings, whose lines must stay as they are.
 pub(crate) fn document(args: &ArgMatches, json: &impl serde::Serialize, text: &str) -> Outcome {
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if is_json(args) {
         out.json(json)?
     } else {
         out.document(text)?

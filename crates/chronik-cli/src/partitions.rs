@@ -5,26 +5,26 @@ use std::ops::Range;
 
 use chronik_client::{Client, ClientError, IfMissing, OffsetSpec};
 use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId};
-use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use clap::{Arg, ArgMatches, value_parser};
 
 use super::{Failure, cluster};
+use crate::args::{arg_of, parsed};
+
+#[derive(clap::Args)]
+struct PartitionFlag {
+    #[arg(long, short = 'p', value_name = "N", value_delimiter = ',', value_parser = value_parser!(i32).range(0..))]
+    partition: Vec<i32>,
+}
 
 /// The option `--partition`, which [`chosen`] reads.
 pub(crate) fn option(help: &'static str) -> Arg {
-    Arg::new("partition")
-        .long("partition")
-        .short('p')
-        .value_name("N")
-        .action(ArgAction::Append)
-        .value_delimiter(',')
-        .value_parser(value_parser!(i32).range(0..))
-        .help(help)
+    arg_of::<PartitionFlag>().help(help)
 }
 
 /// Returns the values of `--partition`, sorted and without duplicates.
 pub(crate) fn chosen(args: &ArgMatches) -> Vec<PartitionId> {
-    let given = args.get_many::<i32>("partition").into_iter().flatten();
-    let mut chosen: Vec<_> = given.copied().map(PartitionId::new).collect();
+    let given = parsed::<PartitionFlag>(args).partition.into_iter();
+    let mut chosen: Vec<_> = given.map(PartitionId::new).collect();
     chosen.sort();
     chosen.dedup();
     chosen

@@ -23,7 +23,7 @@ use chronik_protocol::{Codec, RecordHeader};
 use chronik_settings::nearest;
 use chronik_types::words::counted;
 use chronik_types::{PartitionId, Timestamp};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -32,7 +32,8 @@ use super::format::unescape;
 use super::record_json::InputRecord;
 use super::time::parse_duration;
 use super::{Failure, Outcome, cluster, timestamps};
-use crate::args::value;
+use crate::args::{args_of, given, parsed};
+use crate::output;
 use crate::usage;
 use encoding::Encoding;
 use input::{Input, InputLocation, LineFormat};
@@ -47,6 +48,54 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_millis(250);
 /// The maximum time for which the check for a similarly named topic may delay the first record.
 const NOTE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+#[derive(clap::Args)]
+struct Options {
+    /// Topic to produce to; created if it does not exist and auto.create.topics.enable is true
+    #[arg(value_name = "TOPIC")]
+    topic: String,
+    /// Separator between key and value in each line; a line without it is an error, unless it is blank
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = |text: &str| unescape(text))]
+    #[arg(conflicts_with_all = ["json", "file"])]
+    key_separator: Option<String>,
+    /// Key for all records
+    #[arg(long, short = 'k', value_name = "TEXT", conflicts_with_all = ["json", "key_separator"])]
+    key: Option<String>,
+    /// Partition to produce to [default: by the key; records without a key are spread over the partitions]
+    #[arg(long, short = 'p', value_name = "N", value_parser = value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// How keys choose a partition [default: as the topic's newest keys were placed, or else java]
+    #[arg(long, value_name = "NAME", value_parser = Partitioner::ALL.map(Partitioner::name))]
+    partitioner: Option<String>,
+    /// Compression codec for record batches
+    #[arg(long, short = 'z', value_name = "CODEC", default_value = "none")]
+    #[arg(value_parser = ["none", "gzip", "snappy", "lz4", "zstd"])]
+    compression: String,
+    /// Required acknowledgements: 0 (none), 1 (the ISR, however small) or all (the ISR, with at least
+    /// min.insync.replicas)
+    #[arg(long, value_name = "0|1|all", default_value = "all", value_parser = ["0", "1", "all"])]
+    acks: String,
+    /// Produce this whole file as one record instead of reading standard input; repeatable
+    #[arg(long, value_name = "PATH", conflicts_with = "json")]
+    file: Vec<String>,
+    /// Ignore these fields of the JSON input, so that the key chooses the partition, or the records get the current
+    /// time
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',', value_parser = ["partition", "timestamp"])]
+    #[arg(requires = "json")]
+    ignore: Vec<String>,
+    /// Keep the partitions and schema ids of consumed records, even if they do not fit this topic
+    #[arg(long, requires = "json")]
+    force: bool,
+    /// Produce a null value (a tombstone, in a compacted topic) when the value equals TEXT
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["json", "file"])]
+    null_value: Option<String>,
+    /// Header to add to every record; repeatable
+    #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_header)]
+    header: Vec<(String, String)>,
+    /// Time limit for connecting, and for the delivery of each record, including retries
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    timeout: Duration,
+}
 
 pub(crate) fn command() -> Command {
     let command = Command::new("produce")
@@ -70,116 +119,11 @@ pub(crate) fn command() -> Command {
              Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first \
              failed line.",
         )
-        .arg(Arg::new("TOPIC").required(true).help("Topic to produce to; created if it does not exist and \
-            auto.create.topics.enable is true"))
+        .args(args_of::<Options>())
         .arg(
-            Arg::new("key-separator")
-                .long("key-separator")
-                .short('K')
-                .value_name("TEXT")
-                .value_parser(|text: &str| unescape(text))
-                .conflicts_with_all(["json", "file"])
-                .help("Separator between key and value in each line; a line without it is an error, unless it is \
-                       blank"),
-        )
-        .arg(
-            Arg::new("key")
-                .long("key")
-                .short('k')
-                .value_name("TEXT")
-                .conflicts_with_all(["json", "key-separator"])
-                .help("Key for all records"),
-        )
-        .arg(
-            Arg::new("partition")
-                .long("partition")
-                .short('p')
-                .value_name("N")
-                .value_parser(value_parser!(i32).range(0..))
-                .help("Partition to produce to [default: by the key; records without a key are spread over the \
-                       partitions]"),
-        )
-        .arg(
-            Arg::new("partitioner")
-                .long("partitioner")
-                .value_name("NAME")
-                .value_parser(Partitioner::ALL.map(Partitioner::name))
-                .help("How keys choose a partition [default: as the topic's newest keys were placed, or else java]"),
-        )
-        .arg(
-            Arg::new("compression")
-                .long("compression")
-                .short('z')
-                .value_name("CODEC")
-                .default_value("none")
-                .value_parser(["none", "gzip", "snappy", "lz4", "zstd"])
-                .help("Compression codec for record batches"),
-        )
-        .arg(
-            Arg::new("acks")
-                .long("acks")
-                .value_name("0|1|all")
-                .default_value("all")
-                .value_parser(["0", "1", "all"])
-                .help("Required acknowledgements: 0 (none), 1 (the ISR, however small) or all (the ISR, with at least \
-                       min.insync.replicas)"),
-        )
-        .arg(
-            Arg::new("file")
-                .long("file")
-                .value_name("PATH")
-                .action(ArgAction::Append)
-                .conflicts_with("json")
-                .help("Produce this whole file as one record instead of reading standard input; repeatable"),
-        )
-        .arg(
-            Arg::new("json")
-                .long("json")
-                .action(ArgAction::SetTrue)
+            output::json_flag()
                 .help("Read JSON objects in the format of `chronik consume --json`: one per line, indented, or in an \
                        array"),
-        )
-        .arg(
-            Arg::new("ignore")
-                .long("ignore")
-                .value_name("FIELDS")
-                .value_delimiter(',')
-                .action(ArgAction::Append)
-                .value_parser(["partition", "timestamp"])
-                .requires("json")
-                .help("Ignore these fields of the JSON input, so that the key chooses the partition, or the records \
-                       get the current time"),
-        )
-        .arg(
-            Arg::new("force")
-                .long("force")
-                .action(ArgAction::SetTrue)
-                .requires("json")
-                .help("Keep the partitions and schema ids of consumed records, even if they do not fit this topic"),
-        )
-        .arg(
-            Arg::new("null-value")
-                .long("null-value")
-                .value_name("TEXT")
-                .conflicts_with_all(["json", "file"])
-                .help("Produce a null value (a tombstone, in a compacted topic) when the value equals TEXT"),
-        )
-        .arg(
-            Arg::new("header")
-                .long("header")
-                .short('H')
-                .value_name("NAME=VALUE")
-                .action(ArgAction::Append)
-                .value_parser(parse_header)
-                .help("Header to add to every record; repeatable"),
-        )
-        .arg(
-            Arg::new("timeout")
-                .long("timeout")
-                .value_name("DURATION")
-                .default_value("30s")
-                .value_parser(parse_duration)
-                .help("Time limit for connecting, and for the delivery of each record, including retries"),
         )
         .arg(cluster::bootstrap());
     with_registry_options(encoding::with_options(command))
@@ -195,14 +139,15 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 }
 
 fn options(args: &ArgMatches) -> ProducerOptions {
-    let text = |name| args.get_one::<String>(name).map_or("", String::as_str);
-    let acks = match text("acks") {
+    let flags: Options = parsed(args);
+
+    let acks = match flags.acks.as_str() {
         "0" => Acks::None,
         "1" => Acks::Leader,
         _ => Acks::All,
     };
-    let named = |codec: &&Codec| codec.name() == text("compression");
-    let timeout: Option<&Duration> = args.get_one("timeout");
+    let named = |codec: &&Codec| codec.name() == flags.compression;
+
     ProducerOptions {
         acks,
         idempotent: acks == Acks::All,
@@ -216,23 +161,24 @@ fn options(args: &ArgMatches) -> ProducerOptions {
         },
         splits_batches: true,
         linger: Duration::from_millis(5),
-        delivery_timeout: timeout.copied().expect("clap has a default"),
+        delivery_timeout: flags.timeout,
         missing: IfMissing::Create,
         ..ProducerOptions::default()
     }
 }
 
 fn input(args: &ArgMatches) -> Input {
-    let text = |name| args.get_one::<String>(name).cloned();
-    if let Some(paths) = args.get_many::<String>("file") {
+    let flags: Options = parsed(args);
+
+    if let Some(paths) = given(&flags.file) {
         return Input::Files(paths.cloned().collect());
     }
-    Input::Lines(if args.get_flag("json") {
+    Input::Lines(if output::is_json(args) {
         LineFormat::Json
     } else {
         LineFormat::Text {
-            separator: text("key-separator"),
-            null: text("null-value"),
+            separator: flags.key_separator.clone(),
+            null: flags.null_value,
         }
     })
 }
@@ -249,26 +195,27 @@ struct Common {
 }
 
 impl Common {
-    fn new(args: &ArgMatches) -> Self {
+    fn new(flags: &Options) -> Self {
         let header = |(name, value): &(String, String)| RecordHeader {
             key: name.clone().into(),
             value: Some(value.clone().into()),
         };
-        let headers = args.get_many::<(String, String)>("header");
+
         let ignores = |field: &str| {
-            let mut ignored = args.get_many::<String>("ignore").into_iter().flatten();
+            let mut ignored = flags.ignore.iter();
             ignored.any(|name| name == field)
         };
         Self {
             ignores_partition: ignores("partition"),
             ignores_timestamp: ignores("timestamp"),
-            key: args.get_one::<String>("key").cloned().map(Bytes::from),
+            key: flags.key.clone().map(Bytes::from),
             encoding: Encoding::default(),
-            partition: args.get_one("partition").copied(),
-            partitioner: args
-                .get_one::<String>("partitioner")
+            partition: flags.partition,
+            partitioner: flags
+                .partitioner
+                .as_ref()
                 .and_then(|name| Partitioner::named(name)),
-            headers: headers.into_iter().flatten().map(header).collect(),
+            headers: flags.header.iter().map(header).collect(),
         }
     }
 
@@ -320,12 +267,14 @@ impl Summary {
 }
 
 async fn produce(args: &ArgMatches) -> Outcome {
+    let flags: Options = parsed(args);
     let options = options(args);
     let limit = options.delivery_timeout.max(ATTEMPT_MIN);
     let target = cluster::target(args)?;
-    let topic: String = value(args, "TOPIC");
-    let encoding = Box::pin(Encoding::new(args, &topic, &target)).await?;
-    let common = Common::new(args).with_encoding(encoding)?;
+    let topic = flags.topic.clone();
+    let has_keys = flags.key.is_some() || flags.key_separator.is_some();
+    let encoding = Box::pin(Encoding::new(args, &topic, has_keys, &target)).await?;
+    let common = Common::new(&flags).with_encoding(encoding)?;
     let connect = async {
         let client = cluster::connect_within(&target, limit).await?;
         client.pin_topics();
@@ -341,8 +290,7 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let (collected, deliveries) = mpsc::unbounded_channel();
     let collector = chronik_io::task::spawn(collect(deliveries, limit, failed));
     let keeps_bytes = common.encoding.encoders().value.is_none();
-    let pitfalls =
-        (!args.get_flag("force")).then(|| Pitfalls::new((&client, &topic), &target, keeps_bytes));
+    let pitfalls = (!flags.force).then(|| Pitfalls::new((&client, &topic), &target, keeps_bytes));
     let rules = (&common, pitfalls);
     let stopped = tokio::select! {
         // A failure also ends the wait for more input.
@@ -588,7 +536,7 @@ mod tests {
     #[test]
     fn the_fields_of_a_line_override_the_options_for_all_records() {
         let args = parse(&["--key", "k", "--partition", "1", "--header", "a=b=c"]).unwrap();
-        let common = Common::new(&args);
+        let common = Common::new(&parsed(&args));
         let (partition, record) = common.apply(InputRecord::default(), 7);
         assert_eq!(partition, Some(PartitionId::new(1)));
         assert_eq!(record.key.as_deref(), Some(&b"k"[..]));
@@ -614,7 +562,7 @@ mod tests {
                 timestamp: Some(1),
                 ..InputRecord::default()
             };
-            let common = Common::new(&parse(&["--json", "--ignore", fields]).unwrap());
+            let common = Common::new(&parsed(&parse(&["--json", "--ignore", fields]).unwrap()));
             let given = common.without_ignored(given);
             (given.partition, given.timestamp)
         };

@@ -3,7 +3,7 @@
 use super::connection::oauth::saved_login::TokenFile;
 use chronik_registry_client::HttpTransport;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::connection::profiles::Profiles;
@@ -11,15 +11,39 @@ use super::connection::settings::{self, PASSWORD, Settings, USERNAME};
 use super::connection::{sasl, secret};
 use super::output::{self, Output, json_flag, table};
 use super::{Outcome, cluster};
-use crate::args::{flag, value};
+use crate::args::{arg_of, args_of, parsed};
 use crate::usage;
 
 const NOTES: &str = "\
 Profiles are saved in $XDG_CONFIG_HOME/chronik/profiles.toml (~/.config by default), which only you can read.
 The default profile applies to commands that name no brokers, or only brokers of that profile.";
 
+#[derive(clap::Args)]
+struct UseOptions {
+    /// Have no default profile
+    #[arg(long, conflicts_with = "name")]
+    none: bool,
+}
+
+#[derive(clap::Args)]
+struct SetOptions {
+    /// Make it the default profile
+    #[arg(long = "use")]
+    is_default: bool,
+    /// Save the password itself, from --sasl-password-file, CHRONIK_SASL_PASSWORD or a prompt
+    #[arg(long)]
+    save_password: bool,
+}
+
+#[derive(clap::Args)]
+struct NameArg {
+    /// Name of the profile
+    #[arg(value_name = "NAME", required = true)]
+    name: Option<String>,
+}
+
 pub(crate) fn command() -> Command {
-    let name = || Arg::new("NAME").required(true).help("Name of the profile");
+    let name = || arg_of::<NameArg>();
     let bootstrap = cluster::bootstrap().default_value(None::<&str>);
     let options = std::iter::once(bootstrap)
         .chain(settings::options())
@@ -32,27 +56,18 @@ pub(crate) fn command() -> Command {
             Command::new("set")
                 .about("Create a profile, or change the given settings of one")
                 .after_help(NOTES)
-                .args([
-                    name(),
-                    flag("use", "Make it the default profile"),
-                    flag(
-                        "save-password",
-                        "Save the password itself, from --sasl-password-file, \
-                                           CHRONIK_SASL_PASSWORD or a prompt",
-                    ),
-                    json_flag(),
-                ])
+                .arg(name())
+                .args(args_of::<SetOptions>())
+                .arg(json_flag())
                 .args(options.map(|option| option.env(None::<&str>))),
             Command::new("use")
                 .about("Choose the default profile")
-                .args([
-                    name().required(false).required_unless_present("none"),
-                    flag("none", "Have no default profile").conflicts_with("NAME"),
-                    json_flag(),
-                ]),
+                .arg(name().required(false).required_unless_present("none"))
+                .args(args_of::<UseOptions>())
+                .arg(json_flag()),
             Command::new("list")
                 .about("List the profiles and their settings, without passwords")
-                .arg(flag("json", "Print one line of JSON instead of a table")),
+                .arg(output::json_flag().help("Print one line of JSON instead of a table")),
             Command::new("delete")
                 .about("Delete a profile")
                 .args([name(), json_flag()]),
@@ -62,17 +77,19 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
     let mut file = Profiles::load()?;
     let text = match args.subcommand() {
-        Some(("list", args)) => return list(&file, args.get_flag("json")),
+        Some(("list", args)) => return list(&file, output::is_json(args)),
         Some(("set", args)) => {
-            let name: String = value(args, "NAME");
+            let name = parsed::<NameArg>(args)
+                .name
+                .expect("clap requires the name");
             set(file.profiles.entry(name.clone()).or_default(), args)?;
-            if args.get_flag("use") {
+            if parsed::<SetOptions>(args).is_default {
                 file.default = Some(name.clone());
             }
             format!("saved profile {name}")
         }
         Some(("use", args)) => {
-            file.default = args.get_one("NAME").cloned();
+            file.default = parsed::<NameArg>(args).name;
             match &file.default {
                 Some(name) => file
                     .get(name)
@@ -81,7 +98,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
             }
         }
         Some(("delete", args)) => {
-            let name: String = value(args, "NAME");
+            let name = parsed::<NameArg>(args)
+                .name
+                .expect("clap requires the name");
             if let Some(tokens) = TokenFile::of(&file.get(&name)?)? {
                 tokens.delete()?;
             }
@@ -93,7 +112,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     };
     file.save()?;
     let (_, args) = args.subcommand().expect("clap requires a subcommand");
-    let json = json!({ "profile": args.get_one::<String>("NAME"), "default": file.default });
+    let json = json!({ "profile": parsed::<NameArg>(args).name, "default": file.default });
     output::result(args, &json, &text)
 }
 
@@ -104,7 +123,7 @@ fn set(profile: &mut Settings, args: &ArgMatches) -> Outcome {
         HttpTransport::parse_urls(urls).map_err(usage)?;
     }
     profile.overlay(given.clone());
-    if args.get_flag("save-password") {
+    if parsed::<SetOptions>(args).save_password {
         // Starts from empty settings, so that a password that the profile already has is replaced instead of reused.
         let mut login = Settings::default();
         if let Some(user) = profile.get(USERNAME) {

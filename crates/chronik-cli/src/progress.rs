@@ -4,9 +4,21 @@ use std::cell::Cell;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use clap::ArgMatches;
+use clap::{Arg, ArgMatches};
 
+use crate::args::{arg_of, parsed};
 use crate::output::note;
+
+#[derive(clap::Args)]
+struct QuietFlag {
+    /// Do not show progress
+    #[arg(long)]
+    quiet: bool,
+}
+
+pub(crate) fn quiet_flag() -> Arg {
+    arg_of::<QuietFlag>()
+}
 
 /// Shows progress on standard error. On a terminal, one line is rewritten in place; otherwise, at most one line is
 /// printed per second.
@@ -20,7 +32,7 @@ impl ProgressLine {
     const ERASE: &str = "\r\x1b[K";
 
     pub(crate) fn new(args: &ArgMatches) -> Self {
-        Self::unless(args.get_flag("quiet"))
+        Self::unless(parsed::<QuietFlag>(args).quiet)
     }
 
     pub(crate) fn unless(is_quiet: bool) -> Self {

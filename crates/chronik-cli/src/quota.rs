@@ -3,25 +3,16 @@
 use chronik_client::{QuotaEntity, QuotaLimits};
 use chronik_types::CollectBTree;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Arg, ArgGroup, ArgMatches, Command};
+use clap::{ArgGroup, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::Outcome;
 use super::cluster::{self, explain};
 use super::output::{self, table};
-use crate::args::{flag, option};
+use crate::args::{args_of, given, parsed};
 use crate::failure;
 
-/// The quota entity types. The columns are: Kafka's entity type, which is also the name of its flag; the flag that
-/// selects the type's default entity; the placeholder for the first flag's value; and the help texts of the two flags.
-#[rustfmt::skip]
-const ENTITIES: [[&str; 5]; 3] = [
-    ["user", "default-user", "NAME", "A user", "Each user that has no quota of its own"],
-    ["client-id", "default-client-id", "ID", "A client id, alone or together with a user", "Each client id that has \
-        no quota of its own"],
-    ["ip", "default-ip", "ADDRESS", "An IP address, for connection_creation_rate", "Each IP address that has no \
-        quota of its own"],
-];
+const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
 
 const LIMITS: [&str; 5] = [
     "producer_byte_rate",
@@ -39,27 +30,29 @@ Every limit applies per broker:
   connection_creation_rate                new connections per second from an IP address
 Example: chronik quota set --user alice producer_byte_rate=10MB";
 
+#[derive(clap::Args)]
+struct DeleteOptions {
+    /// Limits to delete [default: all]
+    #[arg(value_name = "LIMIT", num_args = 1.., value_parser = parse_name)]
+    limit: Vec<String>,
+}
+
+#[derive(clap::Args)]
+struct SetOptions {
+    /// Limits to set; the others stay as they are
+    #[arg(value_name = "LIMIT=VALUE", num_args = 1.., required = true, value_parser = parse_limit)]
+    limit: Vec<(String, f64)>,
+}
+
 pub(crate) fn command() -> Command {
     let commands = [
         with_entity(Command::new("set"), true)
             .about("Set limits of a user, a client id or an IP address")
             .after_help(NOTES)
-            .arg(
-                Arg::new("LIMIT")
-                    .value_name("LIMIT=VALUE")
-                    .num_args(1..)
-                    .required(true)
-                    .value_parser(parse_limit)
-                    .help("Limits to set; the others stay as they are"),
-            ),
+            .args(args_of::<SetOptions>()),
         with_entity(Command::new("delete"), true)
             .about("Delete limits of a user, a client id or an IP address")
-            .arg(
-                Arg::new("LIMIT")
-                    .num_args(1..)
-                    .value_parser(parse_name)
-                    .help("Limits to delete [default: all]"),
-            ),
+            .args(args_of::<DeleteOptions>()),
         with_entity(Command::new("list"), false)
             .about("List all quotas, or those that name a user, a client id or an IP address"),
     ];
@@ -70,16 +63,31 @@ pub(crate) fn command() -> Command {
         .subcommands(commands.map(cluster::with_json_and_bootstrap))
 }
 
-fn with_entity(mut command: Command, is_required: bool) -> Command {
-    let mut group = ArgGroup::new("entity").multiple(true).required(is_required);
-    for [kind, default, value, help, default_help] in ENTITIES {
-        command = command
-            .arg(option(kind, value, help).value_parser(NonEmptyStringValueParser::new()))
-            .arg(flag(default, default_help).conflicts_with(kind));
-        group = group.args([kind, default]);
-    }
-    let user = |user: Arg| user.value_parser(super::user::parse_name);
-    command.group(group).mut_arg("user", user)
+#[derive(clap::Args)]
+struct EntityOptions {
+    /// A user
+    #[arg(long, value_name = "NAME", value_parser = super::user::parse_name, group = "entity")]
+    user: Option<String>,
+    /// Each user that has no quota of its own
+    #[arg(long, conflicts_with = "user", group = "entity")]
+    default_user: bool,
+    /// A client id, alone or together with a user
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new(), group = "entity")]
+    client_id: Option<String>,
+    /// Each client id that has no quota of its own
+    #[arg(long, conflicts_with = "client_id", group = "entity")]
+    default_client_id: bool,
+    /// An IP address, for connection_creation_rate
+    #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new(), group = "entity")]
+    ip: Option<String>,
+    /// Each IP address that has no quota of its own
+    #[arg(long, conflicts_with = "ip", group = "entity")]
+    default_ip: bool,
+}
+
+fn with_entity(command: Command, is_required: bool) -> Command {
+    let group = ArgGroup::new("entity").multiple(true).required(is_required);
+    command.group(group).args(args_of::<EntityOptions>())
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
@@ -108,18 +116,24 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 }
 
 fn entity(args: &ArgMatches) -> QuotaEntity {
-    let parts = ENTITIES.into_iter().filter_map(|[kind, default, ..]| {
-        let name = args.get_one::<String>(kind).cloned();
-        (name.is_some() || args.get_flag(default)).then(|| (kind.to_owned(), name))
-    });
-    parts.collect_btree()
+    let entity: EntityOptions = parsed(args);
+    let given = [
+        (entity.user, entity.default_user),
+        (entity.client_id, entity.default_client_id),
+        (entity.ip, entity.default_ip),
+    ];
+    let parts = ENTITY_TYPES
+        .into_iter()
+        .zip(given)
+        .filter(|(_, (name, is_default))| name.is_some() || *is_default);
+    parts
+        .map(|(kind, (name, _))| (kind.to_owned(), name))
+        .collect_btree()
 }
 
 async fn set(args: &ArgMatches) -> Outcome {
-    let limits = args
-        .get_many::<(String, f64)>("LIMIT")
-        .into_iter()
-        .flatten();
+    let options: SetOptions = parsed(args);
+    let limits = options.limit.iter();
     let entity = entity(args);
     let limits: QuotaLimits = limits.cloned().collect_btree();
     let changes = limits
@@ -136,11 +150,12 @@ async fn set(args: &ArgMatches) -> Outcome {
 }
 
 async fn delete(args: &ArgMatches) -> Outcome {
+    let options: DeleteOptions = parsed(args);
     let entity = entity(args);
     let client = cluster::connect(args).await?;
     let limits = client.quotas().await.map_err(explain)?.remove(&entity);
     let mut limits = limits.unwrap_or_default();
-    if let Some(names) = args.get_many::<String>("LIMIT") {
+    if let Some(names) = given(&options.limit) {
         let names: Vec<_> = names.collect();
         limits.retain(|name, _| names.contains(&name));
     }
@@ -170,7 +185,7 @@ async fn list(args: &ArgMatches) -> Outcome {
     });
     let mut rows = Vec::new();
     for (entity, limits) in &quotas {
-        let names = ENTITIES.map(|[kind, ..]| match entity.get(kind) {
+        let names = ENTITY_TYPES.map(|kind| match entity.get(kind) {
             Some(name) => name.clone().unwrap_or_else(|| "(default)".to_owned()),
             None => "-".to_owned(),
         });

@@ -22,9 +22,12 @@ pub(crate) fn of_connection(args: &ArgMatches) -> String {
 
 /// The options that choose the backup's store, each with a leading space.
 pub(crate) fn of_store(args: &ArgMatches) -> String {
-    ["url", "instance-credentials"]
-        .map(|name| repeat(args, name, name))
-        .concat()
+    [
+        ("url", "url"),
+        ("instance_credentials", "instance-credentials"),
+    ]
+    .map(|(id, long)| repeat(args, id, long))
+    .concat()
 }
 
 /// An option that came from a variable is repeated too, because the variable may have been set for one command only.

@@ -18,7 +18,8 @@ use super::connection::registry::RegistrySettings;
 use super::connection::with_registry_options;
 use super::output::note;
 use super::{Failure, Outcome, cluster};
-use crate::args::option;
+use crate::args::arg_of;
+use crate::args::parsed;
 
 pub(crate) fn command() -> Command {
     let commands = [
@@ -74,17 +75,25 @@ async fn warn_of_import_mode(registry: &Registry) {
     }
 }
 
+#[derive(clap::Args)]
+struct SubjectArg {
+    #[arg(value_name = "SUBJECT", value_parser = NonEmptyStringValueParser::new())]
+    subject: Option<String>,
+}
+
 fn subject_arg(help: &'static str) -> Arg {
-    let subject = Arg::new("SUBJECT").value_parser(NonEmptyStringValueParser::new());
-    subject.help(help)
+    arg_of::<SubjectArg>().help(help)
 }
 
-/// An option for a schema version. Its value is an `Option<i32>`, in which `None` means the latest version.
-pub(crate) fn version_option(name: &'static str, help: &'static str) -> Arg {
-    option(name, "N", help).value_parser(parse_version)
+/// The subject of a command, or an empty text if the command needs none and got none.
+fn subject(args: &ArgMatches) -> String {
+    parsed::<SubjectArg>(args).subject.unwrap_or_default()
 }
 
-fn parse_version(text: &str) -> Result<Option<i32>, &'static str> {
+/// A version of a subject. `None` means the latest.
+pub(crate) type VersionNumber = Option<i32>;
+
+pub(crate) fn parse_version(text: &str) -> Result<VersionNumber, &'static str> {
     match text.parse() {
         Ok(number @ 1..) => Ok(Some(number)),
         _ if text == "latest" => Ok(None),

@@ -15,7 +15,6 @@ use chronik_findings::code::{self, Code};
 use chronik_protocol::generated::DescribeSecurityResponse as Report;
 use chronik_settings::sasl::groups_requirement;
 use chronik_types::{ErrorCode, NodeId};
-use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -24,22 +23,25 @@ use super::output::{self, node_ids, printable, table};
 use super::time::{parse_duration, rfc3339};
 use super::{Failure, Outcome};
 use crate::acl::groups;
-use crate::args::{option, value};
+use crate::args::{args_of, parsed};
 use crate::failure;
 
 /// The affected nodes, keyed by the code and message of each finding.
 type Findings = BTreeMap<(String, String), Vec<NodeId>>;
 
+#[derive(clap::Args)]
+struct Options {
+    /// Report the certificates that expire within this time; by default, only in the last fifth of their validity, as
+    /// the status does
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    expires_within: Option<Duration>,
+}
+
 pub(crate) fn command() -> Command {
     let check = Command::new("check")
         .about("List every way into the cluster, what each requires, and what is weak or expires soon")
         .after_help("Needs DescribeConfigs and Describe on the cluster. Exits with code 1 if there is a finding.")
-        .arg(
-            option("expires-within", "DURATION", "Report the certificates that expire within this time; by default, \
-                only in the last fifth of their validity, as the status does")
-                .value_parser(parse_duration)
-                .default_value("30d"),
-        );
+        .args(args_of::<Options>());
     Command::new("security")
         .about("Check how a running cluster is secured, and disable its protections")
         .subcommand_required(true)
@@ -57,9 +59,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 
 async fn check(args: &ArgMatches) -> Outcome {
     let client = cluster::connect(args).await?;
-    let is_given = args.value_source("expires-within") == Some(ValueSource::CommandLine);
-    let expires_within = is_given.then(|| value(args, "expires-within"));
-    let (reports, findings) = collect(&client, expires_within).await?;
+    let (reports, findings) = collect(&client, parsed::<Options>(args).expires_within).await?;
     output::result(
         args,
         &to_json(&reports, &findings),

@@ -198,7 +198,9 @@ fn move_names(root: &Command, args: &mut Vec<OsString>) {
     let (command, mut end) = selected(root, args);
     let found = NAME_OPTIONS.iter().find(|(family, id, _)| {
         args.get(1).is_some_and(|first| first == family)
-            && command.get_positionals().any(|arg| arg.get_id() == id)
+            && command
+                .get_positionals()
+                .any(|arg| arg.get_value_names().is_some_and(|names| names[0] == *id))
     });
     let Some((.., options)) = found else {
         return;
@@ -326,7 +328,11 @@ mod tests {
             words.push(name);
             args = inner;
         }
-        words.extend(args.get_raw(id).unwrap().map(|name| name.to_str().unwrap()));
+        words.extend(
+            args.get_raw(&id.to_lowercase())
+                .unwrap()
+                .map(|name| name.to_str().unwrap()),
+        );
         words.join(" ")
     }
 

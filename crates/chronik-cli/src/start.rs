@@ -13,7 +13,8 @@ use tempfile::TempDir;
 pub use self::summary::Summary;
 use super::config_sources::{self, Configured, RawSettings, with_settings};
 use super::{Failure, Outcome, Server, StartupFiles};
-use crate::args::flag;
+use crate::args::{args_of, parsed};
+use crate::config_sources::NodeFileFlag;
 
 /// A node to run.
 pub struct Start {
@@ -31,6 +32,23 @@ pub struct Start {
     pub is_dev: bool,
 }
 
+#[derive(clap::Args)]
+struct Options {
+    /// For development and tests: use a temporary data directory unless one is set, let consumer groups start without a
+    /// delay, let other machines read the console, and print the addresses when ready
+    #[arg(long)]
+    dev: bool,
+    /// Add sample data: a topic of orders with a schema and a live flow, two consumer groups, and a table
+    #[arg(long, requires = "dev")]
+    demo: bool,
+    /// Stop when standard input closes, so that the node ends with the program that started it
+    #[arg(long)]
+    stop_on_stdin_close: bool,
+    /// When ready, print the addresses as one line of JSON to standard output
+    #[arg(long)]
+    json: bool,
+}
+
 pub(crate) fn command() -> Command {
     let command = Command::new("start")
         .about("Start a node (broker and controller)")
@@ -40,44 +58,28 @@ pub(crate) fn command() -> Command {
              `chronik config reference` lists all settings; `chronik config check` validates a file.",
         )
         .arg(config_sources::file_option())
-        .arg(flag(
-            "dev",
-            "For development and tests: use a temporary data directory unless one is set, let consumer groups start \
-             without a delay, let other machines read the console, and print the addresses when ready",
-        ))
-        .arg(flag(
-            "demo",
-            "Add sample data: a topic of orders with a schema and a live flow, two consumer groups, and a table",
-        ).requires("dev"))
-        .arg(flag(
-            "stop-on-stdin-close",
-            "Stop when standard input closes, so that the node ends with the program that started it",
-        ))
-        .arg(flag(
-            "json",
-            "When ready, print the addresses as one line of JSON to standard output",
-        ));
+        .args(args_of::<Options>());
     with_settings(command)
 }
 
 pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
-    let file = args
-        .get_one::<String>(config_sources::FILE)
-        .map(String::as_str);
-    let defaults = if args.get_flag("dev") {
-        development_defaults(args.get_flag("demo"))
+    let options: Options = parsed(args);
+    let NodeFileFlag { node_file } = parsed(args);
+    let file = node_file.as_deref();
+    let defaults = if options.dev {
+        development_defaults(options.demo)
     } else {
         RawSettings::new()
     };
     let mut found = config_sources::read_with_defaults(file, args, defaults)?;
     let config = &mut found.config;
     // The directory is deleted when this is dropped, after the node has stopped.
-    let temporary = if args.get_flag("dev") && config.given(name::LOG_DIRS).is_none() {
+    let temporary = if options.dev && config.given(name::LOG_DIRS).is_none() {
         Some(use_temporary_directory(config)?)
     } else {
         None
     };
-    if args.get_flag("demo") {
+    if options.demo {
         let dir = temporary.as_ref().ok_or_else(|| {
             crate::usage(
                 "--demo writes only to a temporary directory: leave out --data-dir and log.dirs"
@@ -95,12 +97,12 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     } = found;
     let summary = Summary::new(args, &config, temporary.is_some());
     (server.run)(Start {
-        files: StartupFiles::of(&config, args.get_flag("dev"), temporary.is_some())?,
+        files: StartupFiles::of(&config, options.dev, temporary.is_some())?,
         config,
         remarks,
         summary,
-        stops_with_stdin: args.get_flag("stop-on-stdin-close"),
-        is_dev: args.get_flag("dev"),
+        stops_with_stdin: options.stop_on_stdin_close,
+        is_dev: options.dev,
     })
 }
 

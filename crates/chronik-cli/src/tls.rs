@@ -8,13 +8,14 @@ mod renew;
 use std::path::Path;
 
 use chronik_io::ExitCode;
-use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command, ValueHint, value_parser};
 use serde_json::json;
 
 pub(crate) use self::authority::Authority;
 use super::config_sources::kafka::items;
 use super::output;
 use super::{Failure, Outcome};
+use crate::args::{args_of, parsed};
 use crate::new_files::{self, NewFile};
 
 pub(crate) const CA: &str = "ca.pem";
@@ -26,24 +27,31 @@ const DEFAULT_HOSTS: &str = "localhost,127.0.0.1,::1";
 /// A file to write, and the text that says what it is for.
 type Described = (NewFile, String);
 
+#[derive(clap::Args)]
+struct Options {
+    /// Directory for the files; created with mode 0700 if missing
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, default_value = "chronik-tls")]
+    dir: String,
+    #[arg(long, value_name = "HOST,...")]
+    #[arg(help = format!("One node certificate for these host names and IP addresses; repeatable [default with a \
+                           new CA: {DEFAULT_HOSTS}]"))]
+    host: Vec<String>,
+    /// A client certificate for the principal User:CN=NAME; repeatable
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    client: Vec<String>,
+    /// Validity of node and client certificates; the CA is valid for ten years
+    #[arg(long, value_name = "DAYS", value_parser = value_parser!(u32).range(1..=3650), default_value = "825")]
+    days: u32,
+}
+
 pub(crate) fn command() -> Command {
-    let repeated = |name: &'static str| Arg::new(name).long(name).action(ArgAction::Append);
     let init = Command::new("init")
         .about("Create a certificate authority (CA), and certificates for nodes and clients")
         .after_help("Writes ca.pem, ca-key.pem, node-HOST.pem and client-NAME.pem; the last two hold a private key \
                      and its certificates. \
             Run it again with the same directory to add certificates. No file is overwritten.\n\
             Example: chronik tls init --host kafka-1,10.0.0.1 --host kafka-2,10.0.0.2 --client admin")
-        .arg(Arg::new("dir").long("dir").value_name("DIR").value_hint(ValueHint::DirPath).default_value("chronik-tls")
-            .help("Directory for the files; created with mode 0700 if missing"))
-        .arg(repeated("host").value_name("HOST,...")
-            .help(format!("One node certificate for these host names and IP addresses; repeatable [default with a \
-                           new CA: {DEFAULT_HOSTS}]")))
-        .arg(repeated("client").value_name("NAME").value_delimiter(',')
-            .help("A client certificate for the principal User:CN=NAME; repeatable"))
-        .arg(Arg::new("days").long("days").value_name("DAYS")
-            .value_parser(value_parser!(u32).range(1..=3650)).default_value("825")
-            .help("Validity of node and client certificates; the CA is valid for ten years"))
+        .args(args_of::<Options>())
         .arg(output::json_flag());
     Command::new("tls")
         .about("Create and renew TLS certificates")
@@ -62,8 +70,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 }
 
 fn init(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let usage = |text: String| Failure::new(ExitCode::Usage, text);
-    let dir: &String = args.get_one("dir").expect("it has a default");
+    let dir = &options.dir;
     let dir = std::path::absolute(dir).map_err(|error| usage(format!("--dir: {error}")))?;
     let files = plan(&dir, args).map_err(usage)?;
     new_files::create_all(files.iter().map(|(file, _)| file))
@@ -77,15 +86,10 @@ fn init(args: &ArgMatches) -> Outcome {
 
 /// Builds all files in memory first, so that a rejected argument leaves no file behind.
 fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<Described>, String> {
-    let values = |name| {
-        args.get_many::<String>(name)
-            .into_iter()
-            .flatten()
-            .map(String::as_str)
-    };
-    let mut nodes: Vec<_> = values("host").collect();
-    let clients: Vec<_> = values("client").collect();
-    let days = *args.get_one::<u32>("days").expect("it has a default");
+    let options: Options = parsed(args);
+    let mut nodes: Vec<_> = options.host.iter().map(String::as_str).collect();
+    let clients: Vec<_> = options.client.iter().map(String::as_str).collect();
+    let days = options.days;
     let mut files: Vec<Described> = Vec::new();
     let mut add = |name: &str, text: String, purpose: String| {
         let path = dir.join(name);

@@ -17,18 +17,49 @@ use chronik_client::{Client, ConfigChange, ConfigTarget, IfMissing, NewTopic, Op
 use chronik_deletions::{Undo, internal_topic_contents};
 use chronik_settings::Scope;
 use chronik_types::ErrorCode;
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use self::aftermath::Aftermath;
 use super::config::remarks;
 use super::output::{self, Output, table};
 use super::{Outcome, cluster};
-use crate::args::flag;
+use crate::args::{arg_of, args_of, parsed};
+use crate::cluster::operate::DryRunFlag;
 use crate::confirm::yes_flag;
 use crate::guard::{self, Loss};
 use cluster::explain;
 use cluster::operate::{self, Mode};
+
+#[derive(clap::Args)]
+struct DeleteOptions {
+    /// Topics to delete
+    #[arg(value_name = "NAME", num_args = 1.., required = true)]
+    name: Vec<String>,
+    /// Do not fail if a topic does not exist
+    #[arg(long)]
+    if_exists: bool,
+    /// Count the records, and delete nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(clap::Args)]
+struct DescribeOptions {
+    /// Topics to describe [default: all except internal topics]
+    #[arg(value_name = "NAME")]
+    name: Vec<String>,
+}
+
+#[derive(clap::Args)]
+struct ListOptions {
+    /// Include internal topics such as __consumer_offsets
+    #[arg(long)]
+    internal: bool,
+}
 
 pub(crate) fn command() -> Command {
     Command::new("topic")
@@ -39,44 +70,43 @@ pub(crate) fn command() -> Command {
         .subcommand(
             Command::new("list")
                 .about("List topics, with the size of one replica on the disks")
-                .arg(flag(
-                    "internal",
-                    "Include internal topics such as __consumer_offsets",
-                ))
+                .args(args_of::<ListOptions>())
                 .arg(json_flag())
                 .arg(cluster::bootstrap()),
         )
         .subcommand(
             Command::new("describe")
                 .about("Show partitions, leaders, replicas, ISR, offsets, sizes and settings")
-                .arg(
-                    Arg::new("NAME")
-                        .num_args(0..)
-                        .help("Topics to describe [default: all except internal topics]"),
-                )
+                .args(args_of::<DescribeOptions>())
                 .arg(json_flag())
                 .arg(cluster::bootstrap()),
         )
         .subcommand(alter_command())
         .subcommand(copy::command())
-        .subcommand(trim::command()).subcommand(salvage::command())
+        .subcommand(trim::command())
+        .subcommand(salvage::command())
         .subcommand(
             Command::new("delete")
                 .about("Delete topics; `chronik undo` brings them back for a day")
-                .arg(Arg::new("NAME").num_args(1..).required(true).help("Topics to delete"))
-                .arg(flag(
-                    "if-exists",
-                    "Do not fail if a topic does not exist",
-                ))
+                .args(args_of::<DeleteOptions>())
                 .args([permanently_flag(), backup::wait_option(), yes_flag()])
-                .arg(flag("dry-run", "Count the records, and delete nothing"))
-                .arg(flag(
-                    "force",
-                    "Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets",
-                ))
                 .arg(output::json_flag())
                 .arg(cluster::bootstrap()),
         )
+}
+
+#[derive(clap::Args)]
+struct CreateOptions {
+    /// Topic names; --json prints one line for each
+    #[arg(value_name = "NAME", required = true, num_args = 1..)]
+    name: Vec<String>,
+    /// Number of replicas of each partition [default: the broker's default.replication.factor; if unset, the number of
+    /// brokers, up to 3]
+    #[arg(long, short = 'r', value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Do not fail if the topic already exists
+    #[arg(long)]
+    if_not_exists: bool,
 }
 
 fn create_command() -> Command {
@@ -85,78 +115,75 @@ fn create_command() -> Command {
         .after_help(
             "Example: chronik topic create orders --partitions 6 --config retention.ms=86400000",
         )
-        .arg(Arg::new("NAME").required(true).num_args(1..).help("Topic names; --json prints one line for each"))
+        .args(args_of::<CreateOptions>())
         .arg(partitions_arg(
             "Number of partitions [default: the broker's num.partitions]",
         ))
-        .arg(
-            Arg::new("replication-factor")
-                .long("replication-factor")
-                .short('r')
-                .value_name("N")
-                .value_parser(value_parser!(i16).range(1..))
-                .help("Number of replicas of each partition [default: the broker's default.replication.factor; if \
-                       unset, the number of brokers, up to 3]"),
-        )
         .arg(config_arg())
-        .arg(flag(
-            "if-not-exists",
-            "Do not fail if the topic already exists",
-        ))
         .arg(output::json_flag())
         .arg(cluster::bootstrap())
+}
+
+const OTHER_CHANGES: [&str; 3] = ["partitions", "config", "delete_config"];
+
+#[derive(clap::Args)]
+struct AlterOptions {
+    /// Topic name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Remove a topic setting, reverting to the default; repeatable
+    #[arg(long, value_name = "NAME")]
+    delete_config: Vec<String>,
+    /// New number of replicas of each partition; --wait and --timeout apply only to this change
+    #[arg(long, short = 'r', value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    #[arg(conflicts_with_all = OTHER_CHANGES)]
+    replication_factor: Option<i16>,
 }
 
 fn alter_command() -> Command {
     // These options conflict with `--replication-factor`, so that a rejected change of the replication factor does not
     // leave another change applied.
-    const OTHER_CHANGES: [&str; 3] = ["partitions", "config", "delete-config"];
-    let [dry_run, waits @ ..] = operate::move_options();
+
+    let mut waits = operate::move_options().into_iter();
+    let dry_run = waits.next().expect("--dry-run comes first");
     Command::new("alter")
         .about("Add partitions to a topic, or change its settings or its replication factor")
-        .arg(Arg::new("NAME").required(true).help("Topic name"))
+        .args(args_of::<AlterOptions>())
         .arg(partitions_arg(
             "New total number of partitions; can only be increased",
         ))
         .arg(config_arg())
-        .arg(
-            Arg::new("delete-config")
-                .long("delete-config")
-                .value_name("NAME")
-                .action(ArgAction::Append)
-                .help("Remove a topic setting, reverting to the default; repeatable"),
-        )
-        .arg(
-            Arg::new("replication-factor")
-                .long("replication-factor")
-                .short('r')
-                .value_name("N")
-                .value_parser(value_parser!(i16).range(1..))
-                .conflicts_with_all(OTHER_CHANGES)
-                .help("New number of replicas of each partition; --wait and --timeout apply only to this change"),
-        )
         .args([backup::wait_option(), yes_flag()])
-        .arg(dry_run.help("Show what the settings would delete, the new partitions, or the moves and the \
-            load of each node, and change nothing"))
+        .arg(dry_run.help(
+            "Show what the settings would delete, the new partitions, or the moves and the \
+            load of each node, and change nothing",
+        ))
         .args(waits.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
         .arg(output::json_flag())
         .group(
             ArgGroup::new("change")
                 .args(OTHER_CHANGES)
-                .arg("replication-factor")
+                .arg("replication_factor")
                 .multiple(true)
                 .required(true),
         )
         .arg(cluster::bootstrap())
 }
 
+#[derive(clap::Args)]
+struct PermanentlyFlag {
+    /// Keep nothing in the trash
+    #[arg(long)]
+    permanently: bool,
+}
+
 fn permanently_flag() -> Arg {
-    flag("permanently", "Keep nothing in the trash")
+    arg_of::<PermanentlyFlag>()
 }
 
 /// With `--permanently`, a loss that could be undone becomes final.
 fn undo_unless_permanent(args: &ArgMatches, undo: Undo) -> Undo {
-    if args.get_flag("permanently") {
+    if parsed::<PermanentlyFlag>(args).permanently {
         Undo::impossible("--permanently keeps nothing in the trash")
     } else {
         undo
@@ -164,26 +191,28 @@ fn undo_unless_permanent(args: &ArgMatches, undo: Undo) -> Undo {
 }
 
 fn json_flag() -> Arg {
-    flag("json", "Print one line of JSON instead of a table")
+    output::json_flag().help("Print one line of JSON instead of a table")
+}
+
+#[derive(clap::Args)]
+struct PartitionsFlag {
+    #[arg(long, short = 'p', value_name = "N", value_parser = value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
 }
 
 fn partitions_arg(help: &'static str) -> Arg {
-    Arg::new("partitions")
-        .long("partitions")
-        .short('p')
-        .value_name("N")
-        .value_parser(value_parser!(i32).range(1..))
-        .help(help)
+    arg_of::<PartitionsFlag>().help(help)
+}
+
+#[derive(clap::Args)]
+struct ConfigFlag {
+    /// Topic setting, such as cleanup.policy=compact; repeatable
+    #[arg(long, short = 'c', value_name = "NAME=VALUE", value_parser = parse_config)]
+    config: Vec<(String, String)>,
 }
 
 fn config_arg() -> Arg {
-    Arg::new("config")
-        .long("config")
-        .short('c')
-        .value_name("NAME=VALUE")
-        .action(ArgAction::Append)
-        .value_parser(parse_config)
-        .help("Topic setting, such as cleanup.policy=compact; repeatable")
+    arg_of::<ConfigFlag>()
 }
 
 pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
@@ -210,22 +239,13 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-fn name(args: &ArgMatches) -> String {
-    let name: &String = args.get_one("NAME").expect("clap requires the name");
-    name.clone()
-}
-
 fn configs(args: &ArgMatches) -> Vec<(String, String)> {
-    let given = args.get_many::<(String, String)>("config");
-    given.into_iter().flatten().cloned().collect()
+    parsed::<ConfigFlag>(args).config
 }
 
 async fn create(args: &ArgMatches) -> Outcome {
-    let names: Vec<_> = args
-        .get_many::<String>("NAME")
-        .into_iter()
-        .flatten()
-        .collect();
+    let options: CreateOptions = parsed(args);
+    let names: Vec<_> = options.name.iter().collect();
     // `topic create orders 6` more likely means six partitions than a topic named 6.
     if let Some(number) = names
         .iter()
@@ -240,8 +260,8 @@ async fn create(args: &ArgMatches) -> Outcome {
     for name in names {
         let topic = NewTopic {
             name: name.clone(),
-            partitions: args.get_one("partitions").copied(),
-            replication_factor: args.get_one("replication-factor").copied(),
+            partitions: parsed::<PartitionsFlag>(args).partitions,
+            replication_factor: options.replication_factor,
             configs: configs(args),
         };
         create_one(args, &client, topic).await?;
@@ -259,7 +279,7 @@ async fn create_one(
         Ok(created) => created,
         Err(error)
             if error.code() == Some(ErrorCode::TopicAlreadyExists)
-                && args.get_flag("if-not-exists") =>
+                && parsed::<CreateOptions>(args).if_not_exists =>
         {
             let json = json!({ "topic": name, "created": false, "warnings": [] });
             return output::result(args, &json, &format!("topic {name} already exists"));
@@ -287,6 +307,7 @@ async fn create_one(
 }
 
 async fn list(args: &ArgMatches) -> Outcome {
+    let ListOptions { internal } = parsed(args);
     let client = cluster::connect(args).await?;
     let topics = client.all_topics().await.map_err(explain)?;
     let mut sizes = BTreeMap::<String, u64>::new();
@@ -299,14 +320,14 @@ async fn list(args: &ArgMatches) -> Outcome {
     }
     let shown = topics
         .into_iter()
-        .filter(|(_, topic)| args.get_flag("internal") || !topic.internal)
+        .filter(|(_, topic)| internal || !topic.internal)
         .map(|(name, topic)| {
             let first = topic.partitions.values().next();
             let replicas = first.map_or(0, |partition| partition.replicas.len());
             (name, topic, replicas)
         });
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let topics: Vec<_> = shown
             .map(|(name, topic, replicas)| {
                 json!({
@@ -349,15 +370,15 @@ async fn list(args: &ArgMatches) -> Outcome {
 }
 
 async fn alter(args: &ArgMatches) -> Outcome {
-    let topic = name(args);
+    let options: AlterOptions = parsed(args);
+    let new_count = parsed::<PartitionsFlag>(args).partitions;
+    let DryRunFlag { dry_run } = parsed(args);
+    let topic = options.name.clone();
     let set = configs(args).into_iter();
     let mut changes: Vec<_> = set
         .map(|(name, value)| ConfigChange::Set(name, value))
         .collect();
-    let deleted = args
-        .get_many::<String>("delete-config")
-        .into_iter()
-        .flatten();
+    let deleted = options.delete_config.iter();
     changes.extend(deleted.cloned().map(ConfigChange::Delete));
     let client = cluster::connect(args).await?;
     let found = match client.topic(&topic, IfMissing::Fail).await {
@@ -365,8 +386,8 @@ async fn alter(args: &ArgMatches) -> Outcome {
         Err(error) => return Err(cluster::explain_existing(&client, &error).await),
     };
     let partitions = &found.partitions;
-    if let Some(factor) = args.get_one::<i16>("replication-factor") {
-        if !args.get_flag("dry-run")
+    if let Some(factor) = &options.replication_factor {
+        if !dry_run
             && partitions
                 .values()
                 .any(|state| state.replicas.len() > factor.unsigned_abs().into())
@@ -378,14 +399,11 @@ async fn alter(args: &ArgMatches) -> Outcome {
             )?;
         }
         let operation = Operation::SetReplicationFactor(topic, *factor);
-        return operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await;
+        return operate::run(&client, &operation, Mode::of(args), output::is_json(args)).await;
     }
     let target = ConfigTarget::Topic(topic.clone());
-    if args.get_flag("dry-run") {
-        if let Some(count) = args
-            .get_one::<i32>("partitions")
-            .map(|count| count.unsigned_abs() as usize)
-        {
+    if dry_run {
+        if let Some(count) = new_count.map(|count| count.unsigned_abs() as usize) {
             let current = partitions.len();
             if count <= current {
                 return Err(crate::failure(format!(
@@ -407,10 +425,7 @@ async fn alter(args: &ArgMatches) -> Outcome {
         }
         return super::config::dry_run(args, &client, &target, &changes).await;
     }
-    if args
-        .get_one::<i32>("partitions")
-        .is_some_and(|count| count.unsigned_abs() as usize > partitions.len())
-    {
+    if new_count.is_some_and(|count| count.unsigned_abs() as usize > partitions.len()) {
         if let Some(harm) = chronik_deletions::growth_harm(&client, &topic, &found).await {
             let undo = Undo::impossible("partitions cannot be removed");
             guard::before_loss(args, &[harm], (Loss::SideEffect, Some(&undo)), "add them")?;
@@ -431,9 +446,9 @@ async fn alter(args: &ArgMatches) -> Outcome {
             .await
             .map_err(explain)?;
     }
-    if let Some(count) = args.get_one::<i32>("partitions") {
+    if let Some(count) = new_count {
         client
-            .create_partitions(&topic, *count)
+            .create_partitions(&topic, count)
             .await
             .inspect_err(|_| warnings.iter().for_each(|line| output::note(line)))
             .map_err(explain)?;
@@ -444,21 +459,19 @@ async fn alter(args: &ArgMatches) -> Outcome {
 }
 
 async fn delete(args: &ArgMatches) -> Outcome {
-    let names = args
-        .get_many::<String>("NAME")
-        .expect("clap requires a name");
+    let options: DeleteOptions = parsed(args);
+    let names = options.name.iter();
     let client = cluster::connect(args).await?;
     // Treat `_schemas` as an internal topic too, because the cluster itself protects it only while the schema registry
     // owns it.
     let internal_topic_contents = |name: &str| {
         internal_topic_contents(name).or_else(|| (name == "_schemas").then_some("all schemas"))
     };
-    let is_allowed =
-        |name: &&String| internal_topic_contents(name).is_none() || args.get_flag("force");
+    let is_allowed = |name: &&String| internal_topic_contents(name).is_none() || options.force;
     let allowed: Vec<_> = names.clone().filter(is_allowed).cloned().collect();
     let mut counted = guard::preview_deletion(&client, &allowed).await;
     counted.undo = counted.undo.map(|undo| undo_unless_permanent(args, undo));
-    if args.get_flag("dry-run") {
+    if options.dry_run {
         let kept =
             names.filter(|name| !is_allowed(name) || !client.cluster().topics.contains_key(*name));
         counted.lines.extend(kept.map(|name| {
@@ -485,15 +498,15 @@ async fn delete(args: &ArgMatches) -> Outcome {
     let aftermath = Aftermath::before_deletion(&client, &allowed, has_backup).await;
     let mut results = Vec::new();
     for name in names {
-        let result = match internal_topic_contents(name).filter(|_| !args.get_flag("force")) {
+        let result = match internal_topic_contents(name).filter(|_| !options.force) {
             Some(lost) => Err(format!(
                 "topic {name} is an internal topic: deleting it loses {lost}; pass --force to delete it anyway"
             )),
-            None => delete_one(&client, name, args.get_flag("if-exists")).await,
+            None => delete_one(&client, name, options.if_exists).await,
         };
         results.push((name, result));
     }
-    if args.get_flag("permanently") {
+    if parsed::<PermanentlyFlag>(args).permanently {
         crate::undo::purge_matching(&client, |entry| ids.contains(&entry.id)).await?;
     }
     if has_backup {

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use chronik_client::{Client, DescribedTransaction, TransactionFilter};
 use chronik_types::{CollectBTree, Offset, PartitionId, ProducerId, Timestamp};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::cluster::{self, explain, with_json_and_bootstrap};
 use super::output::{self, printable, table};
 use super::time::parse_duration;
 use super::{Failure, Outcome};
-use crate::args::{option, value};
+use crate::args::{args_of, parsed};
 use crate::failure;
 use crate::time::rfc3339;
 
@@ -35,28 +35,33 @@ const STATES: [&str; 7] = [
 /// How long `describe` waits for the leaders of a transaction's partitions.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
+#[derive(clap::Args)]
+struct DescribeOptions {
+    /// Transactional id
+    #[arg(value_name = "ID")]
+    id: String,
+}
+
+#[derive(clap::Args)]
+struct ListOptions {
+    /// List only this state; repeatable
+    #[arg(long, value_name = "STATE", ignore_case = true, value_parser = STATES)]
+    state: Vec<String>,
+    /// List only this producer id; repeatable
+    #[arg(long, value_name = "N", value_parser = value_parser!(i64).range(0..))]
+    producer_id: Vec<i64>,
+    /// List only transactions that started longer ago, such as 5m; implies --state Ongoing unless --state is given
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    older_than: Option<Duration>,
+}
+
 pub(crate) fn command() -> Command {
     let list = Command::new("list")
         .about("List transactional ids and the state of their transactions")
-        .args([
-            option("state", "STATE", "List only this state; repeatable")
-                .action(ArgAction::Append)
-                .ignore_case(true)
-                .value_parser(STATES),
-            option("producer-id", "N", "List only this producer id; repeatable")
-                .action(ArgAction::Append)
-                .value_parser(value_parser!(i64).range(0..)),
-            option(
-                "older-than",
-                "DURATION",
-                "List only transactions that started longer ago, such as 5m; implies --state Ongoing unless --state \
-                 is given",
-            )
-            .value_parser(parse_duration),
-        ]);
+        .args(args_of::<ListOptions>());
     let describe = Command::new("describe")
         .about("Show the producer, state and partitions of a transactional id")
-        .arg(Arg::new("ID").required(true).help("Transactional id"));
+        .args(args_of::<DescribeOptions>());
     let commands = [list, describe, hanging::command(), abort::command()];
     Command::new("txn")
         .about("List, describe and abort transactions, and find hanging ones")
@@ -76,13 +81,14 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 }
 
 async fn list(args: &ArgMatches) -> Outcome {
-    let states = args.get_many::<String>("state").into_iter().flatten();
+    let options: ListOptions = parsed(args);
+    let states = options.state.iter();
     let kafka_name = |given: &String| STATES.into_iter().find(|s| s.eq_ignore_ascii_case(given));
-    let ids = args.get_many::<i64>("producer-id").into_iter().flatten();
+    let ids = options.producer_id.iter();
     let mut filter = TransactionFilter {
         states: states.filter_map(kafka_name).map(str::to_owned).collect(),
         producer_ids: ids.copied().map(ProducerId::new).collect(),
-        min_duration: args.get_one("older-than").copied(),
+        min_duration: options.older_than,
     };
     if filter.min_duration.is_some() && filter.states.is_empty() {
         filter.states.push("Ongoing".to_owned());
@@ -122,8 +128,9 @@ async fn list(args: &ArgMatches) -> Outcome {
 }
 
 async fn describe(args: &ArgMatches) -> Outcome {
+    let options: DescribeOptions = parsed(args);
     let client = cluster::connect(args).await?;
-    let described = existing(&client, &value::<String>(args, "ID")).await?;
+    let described = existing(&client, &options.id).await?;
     let starts = start_offsets(&client, &described).await;
     let mut text = summary(&described);
     let rows = described

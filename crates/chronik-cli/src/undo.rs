@@ -7,10 +7,10 @@ use chronik_client::{Client, ClientError};
 use chronik_deletions::Undo;
 use chronik_types::ErrorCode;
 use chronik_types::words::{counted, shell_word, some_of, span};
-use clap::{Arg, ArgGroup, ArgMatches, Command};
+use clap::{ArgGroup, ArgMatches, Command};
 use serde_json::json;
 
-use crate::args::{flag, option};
+use crate::args::{arg_of, args_of, parsed};
 use crate::confirm::yes_flag;
 use crate::guard::{self, Loss};
 use crate::output::{self, note, printable, table};
@@ -20,12 +20,32 @@ const POLL: Duration = Duration::from_millis(200);
 /// If a step of a merge takes this long, the command says where to look for the cause.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
+#[derive(clap::Args)]
+struct Options {
+    /// Topics or groups whose changes to purge
+    #[arg(value_name = "NAME", num_args = 1..)]
+    name: Vec<String>,
+    /// Everything that the list shows
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(clap::Args)]
+struct NameArg {
+    #[arg(value_name = "NAME")]
+    name: String,
+}
+
+#[derive(clap::Args)]
+struct IdFlag {
+    /// The change from the list [default: the newest]
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    id: Option<String>,
+}
+
 pub(crate) fn command() -> Command {
-    let id = || {
-        option("id", "ID", "The change from the list [default: the newest]")
-            .allow_hyphen_values(true)
-    };
-    let name = |help| Arg::new("NAME").required(true).help(help);
+    let id = || arg_of::<IdFlag>();
+    let name = |help| arg_of::<NameArg>().help(help);
     let subcommands = [
         Command::new("topic")
             .about("Undo the deletion of a topic, a trim, or a shorter retention")
@@ -38,17 +58,11 @@ pub(crate) fn command() -> Command {
             .arg(id()),
         Command::new("purge")
             .about("Delete what the trash keeps, for good")
-            .args([
-                Arg::new("NAME")
-                    .num_args(1..)
-                    .help("Topics or groups whose changes to purge"),
-                id().help("One change from the list"),
-                flag("all", "Everything that the list shows"),
-                yes_flag(),
-            ])
+            .args(args_of::<Options>())
+            .args([id().help("One change from the list"), yes_flag()])
             .group(
                 ArgGroup::new("what")
-                    .args(["NAME", "id", "all"])
+                    .args(["name", "id", "all"])
                     .required(true),
             ),
     ];
@@ -72,14 +86,13 @@ pub(crate) async fn run(args: &ArgMatches) -> Outcome {
         let json = json!({ "kept_ms": trash.kept_ms, "obstacle": trash.obstacle, "changes": trash.entries });
         return output::result(args, &json, &list(&trash.entries));
     }
-    let id = args.get_one::<String>("id");
-    let names: Vec<&String> = args
-        .try_get_many("NAME")
-        .ok()
-        .flatten()
-        .into_iter()
-        .flatten()
-        .collect();
+    let id = parsed::<IdFlag>(args).id;
+    let id = id.as_ref();
+    let names = match what {
+        "defaults" => Vec::new(),
+        "purge" => parsed::<Options>(args).name,
+        _ => vec![parsed::<NameArg>(args).name],
+    };
     let mut entries = trash.entries;
     entries.retain(|entry| {
         let is_kind = match what {
@@ -90,11 +103,11 @@ pub(crate) async fn run(args: &ArgMatches) -> Outcome {
         };
         is_kind
             && id.is_none_or(|id| entry.id == *id)
-            && (names.is_empty() || names.contains(&&entry.name))
+            && (names.is_empty() || names.contains(&entry.name))
     });
     let missing = names
         .iter()
-        .filter(|name| entries.iter().all(|entry| entry.name != ***name));
+        .filter(|name| entries.iter().all(|entry| entry.name != **name));
     let missing = some_of(missing.map(|name| printable(name)));
     if !missing.is_empty() || (entries.is_empty() && (what != "purge" || id.is_some())) {
         let of = if missing.is_empty() {

@@ -18,7 +18,7 @@ use chronik_controller::acl::{Acl, PatternType, Permission, ResourceType, WILDCA
 use chronik_security::sasl::keys;
 use chronik_types::words::{counted, shell_word, some_of};
 use chronik_types::{ErrorCode, Principal};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 
 use self::client_settings::{ClientSettings, Format};
 use self::secret_file::SecretFile;
@@ -26,7 +26,7 @@ use super::cluster::{self, explain};
 use super::connection::{registry, secret};
 use super::output::{self, printable, table};
 use super::{Failure, Outcome};
-use crate::args::{flag, option, value};
+use crate::args::{arg_of, args_of, given, parsed, parsed_or_default};
 use crate::confirm::yes_flag;
 use crate::connection::Target;
 use crate::{acl, failure, guard, json, usage};
@@ -34,44 +34,64 @@ use crate::{acl, failure, guard, json, usage};
 const PASSWORD_VARIABLE: &str = "CHRONIK_NEW_PASSWORD";
 const ITERATIONS: i32 = 4096;
 
+#[derive(clap::Args)]
+struct DeleteOptions {
+    /// Succeed if the user does not exist
+    #[arg(long)]
+    if_exists: bool,
+}
+
+#[derive(clap::Args)]
+struct SetPasswordOptions {
+    /// Also close the connections that have logged in with the old password, and remove the user's delegation tokens
+    #[arg(long, conflicts_with = "mechanism")]
+    disconnect: bool,
+}
+
+#[derive(clap::Args)]
+struct CreateOptions {
+    /// Succeed without a change if the user exists
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+#[derive(clap::Args, Default)]
+struct PasswordOptions {
+    /// File with the new password, or /dev/stdin [default: CHRONIK_NEW_PASSWORD, or a prompt]
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<String>,
+    /// Iterations of the password hash [default: 4096, or the credential's current number]
+    #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(4096..=16384))]
+    iterations: Option<i32>,
+    /// Generate a random password, and print it
+    #[arg(long, conflicts_with = "password_file")]
+    generate_password: bool,
+    /// Print the settings with which this client connects; generates the password unless one is given
+    #[arg(long, value_name = "CLIENT", ignore_case = true)]
+    print: Option<Format>,
+    /// Write the settings or the generated password to this file, which only you can read
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+#[derive(clap::Args)]
+struct MechanismFlag {
+    #[arg(long, value_name = "MECHANISM", ignore_case = true)]
+    #[arg(value_parser = ScramMechanism::ALL.map(ScramMechanism::name))]
+    mechanism: Vec<String>,
+}
+
+#[derive(clap::Args)]
+struct NameArg {
+    /// User name
+    #[arg(value_name = "NAME", value_parser = parse_name)]
+    name: String,
+}
+
 pub(crate) fn command() -> Command {
-    let name = Arg::new("NAME")
-        .required(true)
-        .value_parser(parse_name)
-        .help("User name");
-    let mechanism = |help| {
-        option("mechanism", "MECHANISM", help)
-            .action(ArgAction::Append)
-            .ignore_case(true)
-            .value_parser(ScramMechanism::ALL.map(ScramMechanism::name))
-    };
-    let password = [
-        option(
-            "password-file",
-            "FILE",
-            "File with the new password, or /dev/stdin [default: CHRONIK_NEW_PASSWORD, or a prompt]",
-        ),
-        option(
-            "iterations",
-            "N",
-            "Iterations of the password hash [default: 4096, or the credential's current number]",
-        )
-        .value_parser(value_parser!(i32).range(4096..=16384)),
-        flag("generate-password", "Generate a random password, and print it").conflicts_with("password-file"),
-        option(
-            "print",
-            "CLIENT",
-            "Print the settings with which this client connects; generates the password unless one is given",
-        )
-        .ignore_case(true)
-        .value_parser(value_parser!(Format)),
-        option(
-            "output",
-            "FILE",
-            "Write the settings or the generated password to this file, which only you can read",
-        )
-        .value_parser(value_parser!(PathBuf)),
-    ];
+    let name = arg_of::<NameArg>();
+    let mechanism = |help| arg_of::<MechanismFlag>().help(help);
+    let password = args_of::<PasswordOptions>();
     let commands = [
         acl::with_usual_rights(Command::new("create"))
             .about("Create a user with a password, grant it the usual rights, and print its client's settings")
@@ -81,10 +101,7 @@ pub(crate) fn command() -> Command {
             .arg(&name)
             .args(&password)
             .arg(mechanism("Credential to create [default: both]"))
-            .arg(flag(
-                "if-not-exists",
-                "Succeed without a change if the user exists",
-            )),
+            .args(args_of::<CreateOptions>()),
         Command::new("set-password")
             .about("Change the password of a user")
             .arg(&name)
@@ -92,18 +109,14 @@ pub(crate) fn command() -> Command {
             .arg(mechanism(
                 "Credential to set [default: those that the user has]",
             ))
-            .arg(flag(
-                "disconnect",
-                "Also close the connections that have logged in with the old password, and remove the user's \
-                 delegation tokens",
-            ).conflicts_with("mechanism")),
+            .args(args_of::<SetPasswordOptions>()),
         Command::new("list").about("List the users and their SCRAM mechanisms"),
         Command::new("delete")
             .about("Delete a user, with its ALLOW ACLs and quotas")
             .arg(&name)
             .arg(mechanism("Delete only this credential, and keep the ACLs and quotas"))
             .arg(yes_flag())
-            .arg(flag("if-exists", "Succeed if the user does not exist")),
+            .args(args_of::<DeleteOptions>()),
     ];
     Command::new("user")
         .about("Create and delete users, change passwords and manage delegation tokens")
@@ -164,9 +177,9 @@ struct User {
 
 impl User {
     async fn find(args: &ArgMatches) -> Result<Self, Failure> {
-        let name: String = value(args, "NAME");
+        let name = parsed::<NameArg>(args).name;
         let target = cluster::target(args)?;
-        let prints = args.try_contains_id("print").unwrap_or(false);
+        let prints = parsed_or_default::<PasswordOptions>(args).print.is_some();
         if prints && target.security.sasl.is_none() {
             return Err(usage(
                 "--print describes this command's own connection, so log in on a listener with SASL",
@@ -208,7 +221,8 @@ impl User {
 
     /// Returns the mechanisms given with `--mechanism`, or else `default`.
     fn chosen(&self, args: &ArgMatches, default: Vec<ScramMechanism>) -> Vec<ScramMechanism> {
-        self.in_order(match args.get_many::<String>("mechanism") {
+        let MechanismFlag { mechanism } = parsed(args);
+        self.in_order(match given(&mechanism) {
             Some(names) => names
                 .filter_map(|name| ScramMechanism::parse(name))
                 .collect(),
@@ -226,6 +240,7 @@ impl User {
         password: &Secret,
         default: Vec<ScramMechanism>,
     ) -> Outcome {
+        let options: PasswordOptions = parsed(args);
         let had_both = self.credentials.len() > 1;
         let mut chosen = self.chosen(args, default);
         let login = self.client.options().connection.security.sasl.as_ref();
@@ -236,8 +251,9 @@ impl User {
         }
         for &mechanism in &chosen {
             let current = self.credentials.get(&mechanism);
-            let count = *args
-                .get_one("iterations")
+            let count = *options
+                .iterations
+                .as_ref()
                 .or(current)
                 .unwrap_or(&ITERATIONS);
             let iterations = NonZeroU32::new(count.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
@@ -293,7 +309,8 @@ impl User {
         file: Option<SecretFile>,
         text: &str,
     ) -> Outcome {
-        let settings = args.get_one::<Format>("print").map(|format| {
+        let options: PasswordOptions = parsed(args);
+        let settings = options.print.as_ref().map(|format| {
             let mechanisms = self.mechanisms();
             ClientSettings::of(
                 &self.target,
@@ -323,7 +340,7 @@ impl User {
         }
         if printed.is_some() {
             output::make_private();
-            if !args.get_flag("json") {
+            if !output::is_json(args) {
                 output::note(text);
             }
         }
@@ -413,19 +430,21 @@ impl User {
 }
 
 async fn create(args: &ArgMatches) -> Outcome {
-    let acls = acl::usual_rights(args, &value::<String>(args, "NAME"))?;
+    let options: PasswordOptions = parsed(args);
+    let NameArg { name } = parsed(args);
+    let acls = acl::usual_rights(args, &name)?;
     let file = SecretFile::prepare(args)?;
     let mut user = User::find(args).await?;
     let name = user.name.clone();
     if !user.credentials.is_empty() {
-        return if args.get_flag("if-not-exists") {
+        return if parsed::<CreateOptions>(args).if_not_exists {
             // Standard output may be a file of settings, which this text must not end up in.
             let text = format!("user {name} already exists");
-            if args.contains_id("print") || args.get_flag("generate-password") {
+            if options.print.is_some() || options.generate_password {
                 output::note(&format!(
                     "{text}, so no password was set and none is printed"
                 ));
-                return if args.get_flag("json") {
+                return if output::is_json(args) {
                     user.report(args, false, &text)
                 } else {
                     Ok(())
@@ -440,7 +459,7 @@ async fn create(args: &ArgMatches) -> Outcome {
         };
     }
     check_new_user(&name).map_err(usage)?;
-    let password = new_password(args, &name)?;
+    let password = new_password(&options, &name)?;
     // The rights come first: if they fail, the command can be repeated, and no generated password is lost.
     let rights = user.grant(&acls).await?;
     user.set_password(args, &password.secret, ScramMechanism::ALL.to_vec())
@@ -454,15 +473,16 @@ async fn create(args: &ArgMatches) -> Outcome {
 }
 
 async fn set_password(args: &ArgMatches) -> Outcome {
+    let options: PasswordOptions = parsed(args);
     let file = SecretFile::prepare(args)?;
     let mut user = User::find(args).await?;
     if user.credentials.is_empty() {
         return Err(user.missing());
     }
     let changed = user.chosen(args, user.mechanisms());
-    let password = new_password(args, &user.name)?;
+    let password = new_password(&options, &user.name)?;
     // These come before the change, which may end this command's own login.
-    let disconnects = args.get_flag("disconnect");
+    let disconnects = parsed::<SetPasswordOptions>(args).disconnect;
     if disconnects {
         user.client
             .disable_protections(&[])
@@ -500,13 +520,13 @@ async fn delete(args: &ArgMatches) -> Outcome {
     let mut user = User::find(args).await?;
     let name = user.name.clone();
     if user.credentials.is_empty() {
-        return if args.get_flag("if-exists") {
+        return if parsed::<DeleteOptions>(args).if_exists {
             user.report(args, false, &format!("user {name} does not exist"))
         } else {
             Err(user.missing())
         };
     }
-    let is_whole = !args.contains_id("mechanism");
+    let is_whole = parsed::<MechanismFlag>(args).mechanism.is_empty();
     let mut effect =
         format!("the clients that log in as {name} with this password are disconnected");
     if is_whole {
@@ -584,21 +604,21 @@ fn to_json<'a>(name: &'a str, credentials: &ScramCredentials) -> json::User<'a> 
     }
 }
 
-fn new_password(args: &ArgMatches, user: &str) -> Result<NewPassword, Failure> {
+fn new_password(options: &PasswordOptions, user: &str) -> Result<NewPassword, Failure> {
     let generated = || NewPassword {
         secret: Secret::new(&keys::random_text()),
         is_generated: true,
     };
-    if args.get_flag("generate-password") {
+    if options.generate_password {
         return Ok(generated());
     }
     let secret = match (
-        args.get_one::<String>("password-file"),
+        options.password_file.as_ref(),
         secret::from_variable(PASSWORD_VARIABLE)?,
     ) {
         (Some(path), _) => secret::from_file(path)?,
         (None, Some(password)) => Secret::new(&password),
-        (None, None) if args.contains_id("print") => return Ok(generated()),
+        (None, None) if options.print.is_some() => return Ok(generated()),
         (None, None) => prompt_twice(user)?,
     };
     if chronik_io::text::is_placeholder(secret.expose().as_bytes()) {
@@ -606,7 +626,7 @@ fn new_password(args: &ArgMatches, user: &str) -> Result<NewPassword, Failure> {
             "the new password is an unexpanded placeholder such as ${NAME}; nothing was changed",
         ));
     }
-    let is_trimmed = matches!(args.get_one("print"), Some(Format::Librdkafka));
+    let is_trimmed = matches!(options.print.as_ref(), Some(Format::Librdkafka));
     if is_trimmed && secret.expose().trim() != secret.expose() {
         return Err(usage(
             "the new password begins or ends with a space, which librdkafka's files cannot hold; nothing was changed",

@@ -13,9 +13,10 @@ use clap::{ArgMatches, Command, value_parser};
 
 use super::connection::Target;
 use super::load_test::{self, ResultFile};
-use super::output::{Output, note};
+use super::output::{self, Output, note};
 use super::{Failure, Outcome, cluster};
-use crate::args::{flag, option, positive_duration, value};
+use crate::args::{args_of, parsed, positive_duration};
+use crate::load_test::TopicFlags;
 use crate::progress::ProgressLine;
 use crate::signals::Signals;
 use crate::{failure, os, usage};
@@ -24,9 +25,51 @@ use crate::{failure, os, usage};
 /// hundred bytes each.
 const OPERATIONS_MAX: f64 = 10e6;
 
+#[derive(clap::Args)]
+struct Flags {
+    /// How long the producers write
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = positive_duration)]
+    duration: Duration,
+    /// Maximum records per second over all producers; one producer sends at most about 500
+    #[arg(long, value_name = "N", default_value = "200", value_parser = value_parser!(u32).range(1..=100_000))]
+    rate: u32,
+    /// Number of producers
+    #[arg(long, value_name = "N", default_value = "2", value_parser = value_parser!(u32).range(1..=1000))]
+    producers: u32,
+    /// Number of consumer groups
+    #[arg(long, value_name = "N", default_value = "2", value_parser = value_parser!(u32).range(0..=100))]
+    groups: u32,
+    /// Protocol of the consumer groups; consumer is that of KIP-848
+    #[arg(long, value_name = "PROTOCOL", default_value = "classic", value_parser = ["classic", "consumer"])]
+    group_protocol: String,
+    /// Number of share groups (KIP-932)
+    #[arg(long, value_name = "N", default_value = "0", value_parser = value_parser!(u32).range(0..=100))]
+    share_groups: u32,
+    /// The share groups' chronik.share.order; key also gives the records keys
+    #[arg(long, value_name = "ORDER", default_value = "off", value_parser = ["off", "key"])]
+    share_order: String,
+    /// Members of each group; all but one leave and rejoin regularly
+    #[arg(long, value_name = "N", default_value = "2", value_parser = value_parser!(u32).range(1..=100))]
+    consumers: u32,
+    /// Write transactions, which the groups copy exactly once to a second topic
+    #[arg(long)]
+    transactions: bool,
+    /// Transaction protocol, 1 or 2 (KIP-890) [default: both, if the cluster has both]
+    #[arg(long, value_name = "1|2", requires = "transactions", value_parser = value_parser!(i16).range(1..=2))]
+    protocol: Option<i16>,
+    /// Time limit for each step after the duration: pending sends, final read, group commits
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = positive_duration)]
+    recovery_timeout: Duration,
+    /// Write every operation as JSON lines; entry N of the verdict is line N+1
+    #[arg(long, value_name = "FILE")]
+    history: Option<String>,
+    /// Do not show progress
+    #[arg(long)]
+    quiet: bool,
+}
+
 pub(crate) fn command() -> Command {
-    let count = |range| value_parser!(u32).range(range);
-    Command::new("verify")
+    let command = Command::new("verify")
         .about("Check a Kafka-compatible cluster for lost, duplicated or reordered records")
         .after_help(
             "Idempotent producers (acks=all) and consumer groups run on a new topic. Meanwhile, kill brokers or cut \
@@ -34,70 +77,32 @@ pub(crate) fn command() -> Command {
              and let the cluster recover. Ctrl-C ends the duration early and still prints the verdict.\n\
              Exit codes: 0 no anomaly; 1 an anomaly was found, or the check could not be completed.",
         )
-        .args([
-            option("duration", "DURATION", "How long the producers write")
-                .default_value("30s")
-                .value_parser(positive_duration),
-            option("rate", "N", "Maximum records per second over all producers; one producer sends at most about 500")
-                .default_value("200")
-                .value_parser(count(1..=100_000)),
-            option("producers", "N", "Number of producers")
-                .default_value("2")
-                .value_parser(count(1..=1000)),
-            option("groups", "N", "Number of consumer groups")
-                .default_value("2")
-                .value_parser(count(0..=100)),
-            option("group-protocol", "PROTOCOL", "Protocol of the consumer groups; consumer is that of KIP-848")
-                .default_value("classic")
-                .value_parser(["classic", "consumer"]),
-            option("share-groups", "N", "Number of share groups (KIP-932)")
-                .default_value("0")
-                .value_parser(count(0..=100)),
-            option("share-order", "ORDER", "The share groups' chronik.share.order; key also gives the records keys")
-                .default_value("off")
-                .value_parser(["off", "key"]),
-            option("consumers", "N", "Members of each group; all but one leave and rejoin regularly")
-                .default_value("2")
-                .value_parser(count(1..=100)),
-            flag("transactions", "Write transactions, which the groups copy exactly once to a second topic"),
-            option("protocol", "1|2", "Transaction protocol, 1 or 2 (KIP-890) [default: both, if the cluster has both]")
-                .requires("transactions")
-                .value_parser(value_parser!(i16).range(1..=2)),
-        ])
-        .args(load_test::topic_args("6", u8::MAX.into()))
-        .args([
-            option("recovery-timeout", "DURATION", "Time limit for each step after the duration: pending sends, \
-                final read, group commits")
-                .default_value("60s")
-                .value_parser(positive_duration),
-            option("history", "FILE", "Write every operation as JSON lines; entry N of the verdict is line N+1"),
-            flag("json", "Print the verdict as JSON"),
-            flag("quiet", "Do not show progress"),
-            cluster::bootstrap(),
-        ])
+        .args(args_of::<Flags>());
+    load_test::with_topic_options(command, "6", u8::MAX.into()).args([
+        output::json_flag().help("Print the verdict as JSON"),
+        cluster::bootstrap(),
+    ])
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let flags: Flags = parsed(args);
     let target = cluster::target(args)?;
     let options = Options {
-        duration: value(args, "duration"),
-        rate: value(args, "rate"),
-        producers: value(args, "producers"),
-        groups: value(args, "groups"),
-        protocol: match value::<String>(args, "group-protocol").as_str() {
+        duration: flags.duration,
+        rate: flags.rate,
+        producers: flags.producers,
+        groups: flags.groups,
+        protocol: match flags.group_protocol.as_str() {
             "consumer" => Protocol::Consumer,
             _ => Protocol::Classic,
         },
-        share_groups: value(args, "share-groups"),
-        has_key_order: value::<String>(args, "share-order") == "key",
-        consumers: value(args, "consumers"),
-        recovery_timeout: value(args, "recovery-timeout"),
+        share_groups: flags.share_groups,
+        has_key_order: flags.share_order == "key",
+        consumers: flags.consumers,
+        recovery_timeout: flags.recovery_timeout,
         security: target.security.clone(),
-        transactions: args.get_flag("transactions").then(|| Transactions {
-            protocol: args
-                .get_one("protocol")
-                .copied()
-                .map(TransactionVersion::from_level),
+        transactions: flags.transactions.then(|| Transactions {
+            protocol: flags.protocol.map(TransactionVersion::from_level),
         }),
     };
     if options.transactions.is_some()
@@ -116,13 +121,13 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     let per_second = f64::from(options.rate)
         * f64::from(options.groups * per_group + options.share_groups * 3 + 2)
         + f64::from(options.groups * Options::COMMITS_PER_SECOND)
-            * f64::from(value::<i32>(args, "partitions"));
+            * f64::from(parsed::<TopicFlags>(args).partitions);
     if per_second * options.duration.as_secs_f64() > OPERATIONS_MAX {
         return Err(usage(format!(
             "the history would exceed {OPERATIONS_MAX} operations: lower --duration, --rate or --groups"
         )));
     }
-    let history_file = ResultFile::open(args, "history")?;
+    let history_file = ResultFile::open("history", parsed::<Flags>(args).history)?;
     // Raise the limit on open files. A failure is ignored, because a connection that cannot be opened reports its own
     // error.
     let _ = os::raise_open_files();
@@ -130,7 +135,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         let (verdict, history) = Box::pin(verify(args, &target, options)).await?;
         let written = history_file.map_or(Ok(()), |file| file.write(&history.to_json_lines()));
         let mut out = Output::new();
-        if args.get_flag("json") {
+        if output::is_json(args) {
             out.json(&verdict)?
         } else {
             print(&mut out, &verdict)?
@@ -168,7 +173,7 @@ async fn verify(
     });
     let run = Run::new(addresses, &topic, options);
     let work = async {
-        if !args.get_flag("quiet") {
+        if !parsed::<Flags>(args).quiet {
             let name = &topic.name;
             let factor = topic.replication_factor;
             note(&format!(
@@ -182,7 +187,7 @@ async fn verify(
             }
         };
         let checked = signals.unless(2, checked).await;
-        if !args.get_flag("keep-topic")
+        if !parsed::<TopicFlags>(args).keep_topic
             && let Err(cause) = load_test::clean_up(&signals, run.delete_groups(&client)).await
         {
             note(&format!(

@@ -56,6 +56,11 @@ impl Filter {
         parser::parse(text, now)
     }
 
+    /// Whether the filter has no condition, so that it matches every record.
+    pub const fn is_empty(&self) -> bool {
+        self.expression.is_none()
+    }
+
     /// Whether a record matches the filter.
     pub fn matches(&mut self, record: &Record<'_>) -> bool {
         let Some(expression) = &self.expression else {

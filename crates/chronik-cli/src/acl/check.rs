@@ -8,14 +8,25 @@ use chronik_controller::acl::{
     Acl, AclOperation, Acls, Action, AuthorizerConfig, Resource, ResourceType, Ruling, WILDCARD,
     authorize,
 };
-use clap::{ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::super::output::{self, printable};
 use super::super::{Outcome, cluster};
 use super::selection::{self, Selected, Selection};
-use crate::args::option;
+use crate::args::{args_of, parsed};
 use crate::failure;
+use chronik_types::Groups;
+
+#[derive(clap::Args)]
+struct Options {
+    /// IP address of the client [default: only ACLs for all hosts count]
+    #[arg(long, value_name = "ADDRESS", alias = "host")]
+    address: Option<IpAddr>,
+    /// A group in the principal's token; repeatable
+    #[arg(long, value_name = "GROUP")]
+    member_of: Vec<String>,
+}
 
 pub(super) fn command() -> Command {
     selection::with_options(Command::new("check"))
@@ -24,18 +35,14 @@ pub(super) fn command() -> Command {
             "Exit codes: 0 everything is allowed; 1 something is denied, or the check failed.\n\
              Example: chronik acl check --principal User:bob --consumer --topic orders --group billing",
         )
-        .arg(
-            option("address", "ADDRESS", "IP address of the client [default: only ACLs for all hosts count]")
-                .alias("host")
-                .value_parser(value_parser!(IpAddr)),
-        )
-        .arg(option("member-of", "GROUP", "A group in the principal's token; repeatable").action(ArgAction::Append))
+        .args(args_of::<Options>())
         .mut_arg("principal", |principal| principal.required(true))
         .mut_group("resource", |group| group.required(true))
         .mut_group("operations", |group| group.required(true))
 }
 
 pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
+    let options: Options = parsed(args);
     let client = cluster::connect(args).await?;
     let mut acls = super::fetch(&client).await?;
     let (config, hidden) = authorizer_config(&client).await;
@@ -49,10 +56,10 @@ pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
         .any(|acl| acl.is_of_group() && selection.is_affected_by(acl))
     {
         notes.extend(super::groups::warning(&client).await);
-    } else if !args.contains_id("member-of") && acls.iter().any(Acl::is_of_group) {
+    } else if options.member_of.is_empty() && acls.iter().any(Acl::is_of_group) {
         notes.push("ACLs of groups were not applied; pass --member-of".to_owned());
     }
-    let address = args.get_one::<IpAddr>("address").copied();
+    let address = options.address;
     if address.is_none() {
         if acls
             .iter()
@@ -66,8 +73,15 @@ pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
         of_hosts.for_each(|acl| acl.host.clear());
     }
     let acls: Acls = acls.into_iter().collect();
+    let member_of = options.member_of.iter();
+    let groups =
+        Groups::named(member_of.map(|name| name.strip_prefix(Groups::PREFIX).unwrap_or(name)));
+    let principals = selection.principals.iter().cloned();
+    let principals: Vec<_> = principals
+        .map(|principal| principal.with_groups(groups.clone()))
+        .collect();
     let mut decisions = Vec::new();
-    for principal in &selection.principals {
+    for principal in &principals {
         for resource in &selection.resources {
             for operation in operations(resource) {
                 let action = Action {

@@ -7,93 +7,112 @@ use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, CLUSTER_NAME, PatternFilter, PatternType, Permission,
     ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard, is_address_range,
 };
-use chronik_types::{Groups, Principal};
-use clap::builder::{NonEmptyStringValueParser, Resettable};
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
+use chronik_types::Principal;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Arg, ArgGroup, ArgMatches, Command};
 
 use super::super::{Failure, Outcome};
-use crate::args::{flag, option};
+use crate::args::{args_of, parsed, parsed_or_default};
 use crate::usage;
 
-/// The resource types that have names, with their flags and help.
-#[rustfmt::skip]
-const RESOURCES: [(ResourceType, &str, &str); 5] = [
-    (ResourceType::Topic, "topic", "A topic, or '*' for all; repeatable"),
-    (ResourceType::Group, "group", "A consumer group, or '*' for all; repeatable"),
-    (ResourceType::TransactionalId, "transactional-id", "A transactional id; repeatable"),
-    (ResourceType::DelegationToken, "delegation-token", "The id of a delegation token; repeatable"),
-    (ResourceType::User, "user-principal", "An owner of delegation tokens, as User:NAME; repeatable"),
-];
+/// The options that `chronik user create` has too.
+#[derive(clap::Args)]
+struct Rights {
+    /// What a producer needs: write, describe and create on --topic; write and describe on --transactional-id
+    #[arg(long, requires = "topic")]
+    producer: bool,
+    /// What a consumer needs: read and describe on --topic; read on --group
+    #[arg(long, requires_all = ["topic", "group"])]
+    consumer: bool,
+    /// The rights of a viewer, an editor or an admin: on the named resources, or else on all
+    #[arg(long, value_name = "ROLE", value_parser = Role::NAMED.map(|(name, _)| name))]
+    #[arg(conflicts_with_all = ["producer", "consumer"])]
+    role: Option<String>,
+    /// A topic, or '*' for all; repeatable
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    topic: Vec<String>,
+    /// A consumer group, or '*' for all; repeatable
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    group: Vec<String>,
+    /// A transactional id; repeatable
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    transactional_id: Vec<String>,
+}
 
-/// Adds the options for principals, resources and operations.
+#[derive(clap::Args, Default)]
+struct Options {
+    /// User:NAME, just NAME, Group:NAME or Oidc:NAME; 'User:*' is every client, but allows a single sign-on nothing;
+    /// repeatable
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal)]
+    principal: Vec<Principal>,
+    /// read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, idempotent-write,
+    /// create-tokens, describe-tokens, two-phase-commit or all; repeatable
+    #[arg(long, value_name = "OPERATION", value_delimiter = ',', value_parser = parse_operation)]
+    #[arg(conflicts_with_all = ["producer", "consumer", "role"])]
+    operation: Vec<AclOperation>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+    /// The id of a delegation token; repeatable
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    delegation_token: Vec<String>,
+    /// An owner of delegation tokens, as User:NAME; repeatable
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    user_principal: Vec<String>,
+}
+
+#[derive(clap::Args, Default)]
+struct PrefixedFlag {
+    /// The resource names are prefixes
+    #[arg(long)]
+    prefixed: bool,
+}
+
+#[derive(clap::Args, Default)]
+struct RuleOptions {
+    /// ACLs that deny, which override those that allow
+    #[arg(long, conflicts_with = "role")]
+    deny: bool,
+    /// Only for clients at this IP address or in this CIDR network; repeatable
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_host)]
+    host: Vec<String>,
+}
+
 pub(super) fn with_options(command: Command) -> Command {
-    let resources = RESOURCES.map(|(_, name, help)| {
-        option(name, "NAME", help)
-            .action(ArgAction::Append)
-            .value_parser(NonEmptyStringValueParser::new())
-    });
     let group = |name| ArgGroup::new(name).multiple(true);
+    let resources = [
+        "topic",
+        "group",
+        "transactional_id",
+        "delegation_token",
+        "user_principal",
+        "cluster",
+        "role",
+    ];
     command
-        .arg(
-            option("principal", "PRINCIPAL", "User:NAME, just NAME, Group:NAME or Oidc:NAME; 'User:*' is every \
-                client, but allows a single sign-on nothing; repeatable")
-                .action(ArgAction::Append)
-                .value_parser(parse_principal),
-        )
-        .args(resources)
-        .args([
-            flag("cluster", "The cluster"),
-            option("operation", "OPERATION", "read, write, create, delete, alter, describe, describe-configs, \
-                alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens, two-phase-commit or \
-                all; repeatable")
-                .action(ArgAction::Append)
-                .value_delimiter(',')
-                .value_parser(parse_operation)
-                .conflicts_with_all(["producer", "consumer"]),
-            option("role", "ROLE", "The rights of a viewer, an editor or an admin: on the named resources, or else \
-                                    on all")
-                .value_parser(Role::NAMED.map(|(name, _)| name))
-                .requires("principal")
-                .conflicts_with_all(["operation", "producer", "consumer"]),
-            flag("producer", "What a producer needs: write, describe and create on --topic; write and describe on \
-                              --transactional-id")
-                .requires("topic"),
-            flag("consumer", "What a consumer needs: read and describe on --topic; read on --group")
-                .requires_all(["topic", "group"]),
-        ])
-        .group(group("resource").args(RESOURCES.map(|(_, name, _)| name)).args(["cluster", "role"]))
+        .args(args_of::<Options>())
+        .args(args_of::<Rights>())
+        .mut_arg("role", |role| role.requires("principal"))
+        .group(group("resource").args(resources))
         .group(group("operations").args(["operation", "producer", "consumer", "role"]))
 }
 
 /// Adds the options with which `user create` grants the usual rights.
 pub(crate) fn with_usual_rights(command: Command) -> Command {
-    const NAMES: [&str; 7] = [
-        "producer",
-        "consumer",
-        "role",
-        "topic",
-        "group",
-        "transactional-id",
-        "prefixed",
-    ];
-    let all = with_options(Command::new("add")).args(rule_options());
-    let options = NAMES.map(|name| {
-        let option = all.get_arguments().find(|option| option.get_id() == name);
-        let option = option.expect("`acl add` has this option").clone();
-        match name {
-            "role" => {
-                let alone = option
-                    .requires(Resettable::Reset)
-                    .conflicts_with(Resettable::Reset);
-                alone.conflicts_with_all(&NAMES[..2])
-            }
-            "producer" | "consumer" => option,
-            _ => option.requires("rights"),
+    const RIGHTS: [&str; 3] = ["producer", "consumer", "role"];
+    let options = args_of::<Rights>()
+        .into_iter()
+        .chain(args_of::<PrefixedFlag>());
+    let options = options.map(|option| {
+        if RIGHTS.contains(&option.get_id().as_str()) {
+            option
+        } else {
+            option.requires("rights")
         }
     });
     command
         .args(options)
-        .group(ArgGroup::new("rights").multiple(true).args(&NAMES[..3]))
+        .group(ArgGroup::new("rights").multiple(true).args(RIGHTS))
 }
 
 /// Returns the ACLs that the options of [`with_usual_rights`] give to a user.
@@ -107,18 +126,8 @@ pub(crate) fn usual_rights(args: &ArgMatches, user: &str) -> Result<Vec<Acl>, Fa
 }
 
 /// The remaining options of an ACL: its pattern type, permission and hosts.
-pub(super) fn rule_options() -> [Arg; 3] {
-    [
-        flag("prefixed", "The resource names are prefixes"),
-        flag("deny", "ACLs that deny, which override those that allow").conflicts_with("role"),
-        option(
-            "host",
-            "ADDRESS",
-            "Only for clients at this IP address or in this CIDR network; repeatable",
-        )
-        .action(ArgAction::Append)
-        .value_parser(parse_host),
-    ]
+pub(super) fn rule_options() -> Vec<Arg> {
+    [args_of::<PrefixedFlag>(), args_of::<RuleOptions>()].concat()
 }
 
 /// Accepts `describe-configs`, `DESCRIBE_CONFIGS` and `DescribeConfigs`.
@@ -156,7 +165,7 @@ pub(super) struct Selection {
     hosts: Vec<String>,
     is_prefixed: bool,
     permission: Permission,
-    role: Option<Role>,
+    pub(super) role: Option<Role>,
 }
 
 /// A resource and the operations on it.
@@ -168,45 +177,55 @@ pub(super) struct Selected {
 
 impl Selection {
     pub(super) fn of(args: &ArgMatches) -> Result<Self, Failure> {
-        let is_on = |name| many::<bool>(args, name) == [true];
-        let operations = many(args, "operation");
+        let rights: Rights = parsed(args);
+        let options: Options = parsed_or_default(args);
+        let rule: RuleOptions = parsed_or_default(args);
+        let cluster = Vec::from_iter(options.cluster.then(|| CLUSTER_NAME.to_owned()));
+        let named = [
+            (ResourceType::Topic, "topic", &rights.topic),
+            (ResourceType::Group, "group", &rights.group),
+            (
+                ResourceType::TransactionalId,
+                "transactional-id",
+                &rights.transactional_id,
+            ),
+            (
+                ResourceType::DelegationToken,
+                "delegation-token",
+                &options.delegation_token,
+            ),
+            (
+                ResourceType::User,
+                "user-principal",
+                &options.user_principal,
+            ),
+            (ResourceType::Cluster, "cluster", &cluster),
+        ];
         let mut resources = Vec::new();
-        let named = RESOURCES.map(|(kind, option, _)| (kind, option, many(args, option)));
-        let cluster = is_on("cluster").then(|| CLUSTER_NAME.to_owned());
-        let cluster = (ResourceType::Cluster, "cluster", Vec::from_iter(cluster));
-        for (resource_type, option, names) in named.into_iter().chain([cluster]) {
+        for (resource_type, option, names) in named {
             for name in names {
                 resources.push(Selected {
                     resource_type,
-                    name,
-                    operations: operations_on(resource_type, option, args)?,
+                    name: name.clone(),
+                    operations: operations_on(resource_type, option, &rights, &options.operation)?,
                 });
             }
         }
-        if let Some(role) = role(args).filter(|_| resources.is_empty()) {
+        if let Some(role) = role(&rights).filter(|_| resources.is_empty()) {
             resources.extend(Role::RESOURCES.map(|(resource_type, name)| Selected {
                 resource_type,
                 name: name.to_owned(),
                 operations: role.operations(resource_type).iter().copied().collect(),
             }));
         }
-        let is_prefixed = is_on("prefixed");
-        let groups = Groups::named(
-            many::<String>(args, "member-of")
-                .iter()
-                .map(|name| name.strip_prefix(Groups::PREFIX).unwrap_or(name)),
-        );
-        let principals = many::<Principal>(args, "principal")
-            .into_iter()
-            .map(|principal| principal.with_groups(groups.clone()));
         Ok(Self {
-            principals: principals.collect(),
+            principals: options.principal,
             resources,
-            operations,
-            hosts: many(args, "host"),
-            role: role(args),
-            is_prefixed,
-            permission: if is_on("deny") {
+            operations: options.operation,
+            hosts: rule.host,
+            role: role(&rights),
+            is_prefixed: parsed_or_default::<PrefixedFlag>(args).prefixed,
+            permission: if rule.deny {
                 Permission::Deny
             } else {
                 Permission::Allow
@@ -323,17 +342,11 @@ impl Selection {
     }
 }
 
-fn role(args: &ArgMatches) -> Option<Role> {
-    let wanted = args.get_one::<String>("role")?;
+fn role(rights: &Rights) -> Option<Role> {
+    let wanted = rights.role.as_ref()?;
     Role::NAMED
         .into_iter()
         .find_map(|(name, role)| (name == wanted).then_some(role))
-}
-
-/// Returns the values of an option, or an empty list if the subcommand does not have that option.
-fn many<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> Vec<T> {
-    let values = args.try_get_many::<T>(name).ok().flatten();
-    values.into_iter().flatten().cloned().collect()
 }
 
 /// Returns the operations that the options select for the resources of one flag. `--producer` and `--consumer` expand
@@ -341,21 +354,22 @@ fn many<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> Vec<
 fn operations_on(
     resource_type: ResourceType,
     option: &str,
-    args: &ArgMatches,
+    rights: &Rights,
+    given: &[AclOperation],
 ) -> Result<BTreeSet<AclOperation>, Failure> {
     use AclOperation::All;
-    let mut operations = BTreeSet::from_iter(many::<AclOperation>(args, "operation"));
-    let is_producer = args.get_flag("producer");
-    let is_consumer = args.get_flag("consumer");
+    let mut operations = BTreeSet::from_iter(given.iter().copied());
+    let is_producer = rights.producer;
+    let is_consumer = rights.consumer;
     let (producer, consumer) = chronik_controller::acl::client_operations(resource_type);
     operations.extend(producer.iter().filter(|_| is_producer));
     operations.extend(consumer.iter().filter(|_| is_consumer));
     operations.extend(
-        role(args)
+        role(rights)
             .into_iter()
             .flat_map(|role| role.operations(resource_type)),
     );
-    if operations.is_empty() && (is_producer || is_consumer || role(args).is_some()) {
+    if operations.is_empty() && (is_producer || is_consumer || role(rights).is_some()) {
         return Err(usage(format!(
             "--{option} needs --operation, in a command of its own"
         )));

@@ -19,7 +19,7 @@ use chronik_controller::applied_files::{AppliedFiles, Items};
 use chronik_io::task::{BoxFuture, LocalBoxFuture};
 use chronik_registry_client::Registry;
 use chronik_settings::NodeConfig;
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 
 use super::{checked_plan, explain, files};
 use crate::Failure;
@@ -36,7 +36,7 @@ const RECHECK_PAUSE_MIN: Duration = Duration::from_secs(5);
 /// The interface to the local node, through which the files are applied with the rights of a super user.
 pub trait OwnNode: Send + Sync {
     /// Sends a Kafka request to a node. The error explains why there is no response.
-    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>>;
     /// The built-in schema registry, if it is in use.
     fn registry(&self) -> Option<Registry>;
     /// Whether a user's credential has this password. `mechanism` is Kafka's code for the SCRAM mechanism.
@@ -45,7 +45,7 @@ pub trait OwnNode: Send + Sync {
     fn current_image(&self) -> BoxFuture<'_, Option<Arc<MetadataImage>>>;
 
     /// The metadata of the other clusters that have a backup in the node's store.
-    fn other_backups(&self) -> BoxFuture<'_, Result<Vec<MetadataImage>, String>>;
+    fn other_backups(&self) -> BoxFuture<'_, Result<Vec<MetadataImage>, AnyError>>;
 
     /// Logs why applying the files is postponed, and lets the node become ready in the meantime.
     fn postpone(&self, cause: &str);
@@ -381,7 +381,8 @@ async fn change(
 async fn backup_to_restore(node: &dyn OwnNode, spec: &Spec) -> Result<Option<String>, String> {
     let backups = tokio::time::timeout(STORE_WAIT_MAX, node.other_backups())
         .await
-        .map_err(|_| "it does not respond")??;
+        .map_err(|_| "it does not respond")?
+        .map_err(|error| error.to_string())?;
     let found = backups
         .iter()
         .find(|image| spec.overlaps(image))

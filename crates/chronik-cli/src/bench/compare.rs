@@ -2,25 +2,35 @@
 
 use chronik_bench::Report;
 use chronik_bench::report::{Comparison, Ratio, number};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 use super::super::output::{self, Output, printable};
 use super::super::{Failure, Outcome};
-use crate::args::{flag, value};
+use crate::args::{args_of, parsed};
 use crate::{failure, usage};
+
+#[derive(clap::Args)]
+struct Options {
+    /// File with the baseline
+    #[arg(value_name = "A")]
+    a: String,
+    /// File with the result to compare with it
+    #[arg(value_name = "B")]
+    b: String,
+}
 
 pub(super) fn command() -> Command {
     Command::new("compare")
         .about("Print the ratios between two results of `chronik bench --json`")
         .after_help("Exit codes: 0 compared; 1 one of the runs had failed; 2 a file is not a result, or the results \
                      share no figure.")
-        .arg(Arg::new("A").required(true).help("File with the baseline"))
-        .arg(Arg::new("B").required(true).help("File with the result to compare with it"))
-        .arg(flag("json", "Print the comparison as JSON"))
+        .args(args_of::<Options>())
+        .arg(output::json_flag().help("Print the comparison as JSON"))
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let paths: [String; 2] = [value(args, "A"), value(args, "B")];
+    let options: Options = parsed(args);
+    let paths: [String; 2] = [options.a, options.b];
     let reports = [read(&paths[0])?, read(&paths[1])?];
     let [a, b] = &reports;
     let comparison = Comparison::new(a, b);
@@ -31,7 +41,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         )));
     }
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&comparison)?
     } else {
         print(&mut out, &comparison)?

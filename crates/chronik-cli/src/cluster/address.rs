@@ -14,23 +14,32 @@ use clap::{Arg, ArgMatches};
 
 use super::super::connection::settings::without_listener_name;
 use super::super::{Failure, config_sources};
+use crate::args::{arg_of, parsed};
+use crate::config_sources::NodeFileFlag;
 
 /// Where a node listens by default.
 pub(super) const DEFAULT: &str = "127.0.0.1:9092";
 const UNKNOWN: &str = "no bootstrap server given: pass --bootstrap HOST:PORT, set CHRONIK_BOOTSTRAP, or pass a \
                        node's configuration file with --config FILE";
 
+#[derive(clap::Args)]
+struct BootstrapFlag {
+    /// Bootstrap servers; one reachable broker is enough
+    #[arg(
+        long,
+        short = 'b',
+        alias = "bootstrap-server",
+        value_name = "HOST:PORT,...",
+        env = "CHRONIK_BOOTSTRAP"
+    )]
+    #[arg(value_delimiter = ',', value_parser(|text: &str| Ok::<_, Infallible>(without_listener_name(text))))]
+    #[arg(action = clap::ArgAction::Set)]
+    bootstrap: Vec<String>,
+}
+
 /// The `--bootstrap` option, without a default.
 pub(super) fn bootstrap() -> Arg {
-    Arg::new("bootstrap")
-        .long("bootstrap")
-        .short('b')
-        .alias("bootstrap-server")
-        .value_name("HOST:PORT,...")
-        .env("CHRONIK_BOOTSTRAP")
-        .value_delimiter(',')
-        .value_parser(|text: &str| Ok::<_, Infallible>(without_listener_name(text)))
-        .help("Bootstrap servers; one reachable broker is enough")
+    arg_of::<BootstrapFlag>()
 }
 
 /// The options that [`find`] reads.
@@ -46,7 +55,8 @@ pub(super) fn options() -> [Arg; 2] {
 
 /// The addresses of `--bootstrap`.
 pub(super) fn named(args: &ArgMatches) -> Vec<String> {
-    let named = args.get_many::<String>("bootstrap").into_iter().flatten();
+    let BootstrapFlag { bootstrap } = parsed(args);
+    let named = bootstrap.iter();
     let named = named.map(|addr| addr.trim());
     let named = named.filter(|addr| !addr.is_empty());
     named.map(str::to_owned).collect()
@@ -54,12 +64,13 @@ pub(super) fn named(args: &ArgMatches) -> Vec<String> {
 
 /// Returns the addresses from `--bootstrap`, or else from the `--config` file, or else the default.
 pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
+    let NodeFileFlag { node_file } = parsed(args);
     let named = named(args);
     if !named.is_empty() {
         return Ok(named);
     }
-    let file: Option<&String> = args.get_one(config_sources::FILE);
-    if file.is_none() && !args.contains_id("bootstrap") {
+    let file = node_file.as_ref();
+    if file.is_none() && parsed::<BootstrapFlag>(args).bootstrap.is_empty() {
         return Ok(vec![DEFAULT.to_owned()]);
     }
     let file = file.ok_or_else(|| Failure::new(ExitCode::Usage, UNKNOWN))?;

@@ -5,16 +5,17 @@ use std::time::Duration;
 use chronik_client::{Client, ClientOptions};
 use chronik_io::ExitCode;
 use chronik_types::NodeId;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::super::connection::{Target, advice};
-use super::super::output::{Output, node_ids};
+use super::super::output::{self, Output, node_ids};
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::operate::{self, json_flag, node_arg};
 use super::{address, explain_at};
+use crate::args::{args_of, parsed};
 
 const POLL: Duration = Duration::from_millis(250);
 
@@ -26,18 +27,19 @@ the node has rejected a changed TLS file, or a certificate between nodes has exp
 Exit codes: 0 yes; 1 no, or the cluster is unreachable.
 Example: chronik cluster can-restart 2 --wait 5m";
 
+#[derive(clap::Args)]
+struct Options {
+    /// Wait up to this long, such as 5m, for the answer to become yes
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
+}
+
 pub(super) fn command() -> Command {
     Command::new("can-restart")
         .about("Check whether a node can be stopped now without interrupting the service")
         .after_help(HELP)
         .arg(node_arg())
-        .arg(
-            Arg::new("wait")
-                .long("wait")
-                .value_name("DURATION")
-                .value_parser(parse_duration)
-                .help("Wait up to this long, such as 5m, for the answer to become yes"),
-        )
+        .args(args_of::<Options>())
         .arg(json_flag())
         .args(address::options())
 }
@@ -51,7 +53,7 @@ struct Readiness {
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let node = operate::node(args);
-    let wait_max = args.get_one::<Duration>("wait").copied();
+    let wait_max = parsed::<Options>(args).wait;
     let wait_max = wait_max.unwrap_or_default();
     let started = Instant::now();
     let client = loop {
@@ -80,7 +82,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     }
     let blockers = &readiness.blockers;
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&json!({
             "node": node.get(),
             "can_restart": blockers.is_empty(),

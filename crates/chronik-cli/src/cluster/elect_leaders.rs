@@ -9,59 +9,50 @@ use std::collections::BTreeMap;
 use chronik_client::{Client, ClientError, ClientOptions, Election, IfMissing};
 use chronik_io::ExitCode;
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::super::connection::Target;
-use super::super::output::{Output, table};
+use super::super::output::{self, Output, table};
 use super::super::{Failure, Outcome};
 use super::{address, connect_to, explain, words};
+use crate::args::{args_of, parsed};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Unclean election: for offline partitions, elect the running replica with the most records. Records that it lacks
+    /// are lost
+    #[arg(long)]
+    unclean: bool,
+    /// Only this topic [default: all]
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// Only this partition of the topic
+    #[arg(long, value_name = "N", requires = "topic", value_parser = value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+}
 
 pub(super) fn command() -> Command {
     Command::new("elect-leaders")
         .about("Run a preferred leader election, or an unclean election with --unclean")
-        .arg(
-            Arg::new("unclean")
-                .long("unclean")
-                .action(ArgAction::SetTrue)
-                .help("Unclean election: for offline partitions, elect the running replica with the most records. \
-                       Records that it lacks are lost"),
-        )
-        .arg(
-            Arg::new("topic")
-                .long("topic")
-                .value_name("NAME")
-                .help("Only this topic [default: all]"),
-        )
-        .arg(
-            Arg::new("partition")
-                .long("partition")
-                .value_name("N")
-                .requires("topic")
-                .value_parser(value_parser!(i32).range(0..))
-                .help("Only this partition of the topic"),
-        )
-        .arg(
-            Arg::new("json")
-                .long("json")
-                .action(ArgAction::SetTrue)
-                .help("Print one line of JSON instead of a table"),
-        )
+        .args(args_of::<Options>())
+        .arg(output::json_flag().help("Print one line of JSON instead of a table"))
         .args(address::options())
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
+    let options: Options = parsed(args);
     let client = connect_to(target, ClientOptions::default()).await?;
-    let chosen = match args.get_one::<String>("topic") {
-        Some(topic) => Some(vec![chosen(&client, topic, args).await?]),
+    let chosen = match &options.topic {
+        Some(topic) => Some(vec![chosen(&client, topic, &options).await?]),
         None => None,
     };
-    let unclean = args.get_flag("unclean");
+    let unclean = options.unclean;
     let elections = client.elect_leaders(unclean, chosen.as_deref()).await;
     let elections = elections.map_err(explain)?;
     let leaders = leaders(&client, &elections).await;
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let elections = elections.iter().map(|election| {
             json!({
                 "topic": election.topic,
@@ -100,9 +91,9 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
 async fn chosen(
     client: &Client,
     topic: &str,
-    args: &ArgMatches,
+    options: &Options,
 ) -> Result<(String, Vec<PartitionId>), Failure> {
-    let partitions = match args.get_one::<i32>("partition") {
+    let partitions = match &options.partition {
         Some(partition) => vec![PartitionId::new(*partition)],
         None => super::super::partitions::select(client, topic, &[]).await?,
     };

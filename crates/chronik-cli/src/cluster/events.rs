@@ -6,46 +6,44 @@ use std::io::{IsTerminal as _, stdout};
 use chronik_client::ClientOptions;
 use chronik_client::diagnostics::{EventList, NodeEvent};
 use chronik_records::time::{parse_duration, parse_time, rfc3339};
-use clap::{ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 use super::{Target, address, connect_to, note_unavailable};
-use crate::args::{option, value};
+use crate::args::{args_of, given, parsed};
 use crate::output::{self, json_flag, note, table};
 use crate::{Outcome, usage};
 
 /// Similar events are folded into one row if there are more than this many.
 const REPEATS_SHOWN_MAX: usize = 5;
 
+#[derive(clap::Args)]
+struct Options {
+    /// Show events from this long ago, such as 12h, or from this time, such as 2026-11-21T03:00:00Z
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "12h",
+        allow_hyphen_values = true
+    )]
+    since: String,
+    /// Show only this kind of event, such as group_rebalance; repeatable
+    #[arg(long, value_name = "KIND")]
+    kind: Vec<String>,
+}
+
 pub(super) fn command() -> Command {
     Command::new("events")
         .about(
             "Show starts, crashes, elections, rebalances, changed settings, findings and warnings",
         )
-        .arg(
-            option(
-                "since",
-                "TIME",
-                "Show events from this long ago, such as 12h, or from this time, such as \
-                              2026-11-21T03:00:00Z",
-            )
-            .default_value("12h")
-            .allow_hyphen_values(true),
-        )
-        .arg(
-            option(
-                "kind",
-                "KIND",
-                "Show only this kind of event, such as group_rebalance; \
-                             repeatable",
-            )
-            .action(ArgAction::Append),
-        )
+        .args(args_of::<Options>())
         .arg(json_flag())
         .args(address::options())
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
-    let since: String = value(args, "since");
+    let options: Options = parsed(args);
+    let since = options.since.clone();
     let now = chronik_io::Clock::real().wall().as_millis();
     let since_ms = match parse_duration(&since) {
         Ok(ago) => now
@@ -60,16 +58,16 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let client = connect_to(target, ClientOptions::default()).await?;
     let mut list = client.event_list(since_ms).await;
     note_unavailable(&list.unavailable, !list.nodes.is_empty())?;
-    if let Some(kinds) = args.get_many::<String>("kind") {
+    if let Some(kinds) = given(&options.kind) {
         keep_kinds(&mut list, &kinds.cloned().collect());
     }
-    let folds = stdout().is_terminal() && !args.contains_id("kind");
+    let folds = stdout().is_terminal() && options.kind.is_empty();
     let rows = if folds {
         folded_rows(&list.items)
     } else {
         list.items.iter().map(row).collect()
     };
-    let is_folded = rows.len() < list.items.len() && !args.get_flag("json");
+    let is_folded = rows.len() < list.items.len() && !output::is_json(args);
     let text = if list.items.is_empty() {
         format!("no events since {}", rfc3339(since_ms))
     } else {

@@ -4,17 +4,51 @@
 use chronik_client::health::moved_bytes;
 use chronik_client::{Client, ClientOptions, IfMissing, MoveProgress, Operation, Operations};
 use chronik_types::{NodeId, PartitionId};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::super::Outcome;
 use super::super::connection::Target;
-use super::super::output::{Output, size};
+use super::super::output::{self, Output, size};
+use super::operate::WaitOptions;
 use super::operate::plan::{counted, move_cells, page};
 use super::operate::{self, Goal, Mode, Waiter, json_flag, move_options, wait_options};
 use super::{address, connect_to, explain_existing};
-use crate::args::flag;
+use crate::args::{args_of, parsed};
 use crate::json;
+
+#[derive(clap::Args)]
+struct MovesOptions {
+    /// Cancel the moves; without --topic, also unfinished drains and removals
+    #[arg(long, conflicts_with = "wait")]
+    cancel: bool,
+    /// Cancel only the moves of this topic
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "cancel",
+        conflicts_with = "wait"
+    )]
+    topic: Option<String>,
+    /// Cancel only the moves of these partitions of the topic
+    #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = value_parser!(i32).range(0..))]
+    #[arg(requires = "topic", conflicts_with = "wait")]
+    partition: Vec<i32>,
+}
+
+#[derive(clap::Args)]
+struct ReassignOptions {
+    /// Topic name
+    #[arg(value_name = "TOPIC")]
+    topic: String,
+    /// Partitions to move [default: all]
+    #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = value_parser!(i32).range(0..))]
+    partition: Vec<i32>,
+    /// Their replicas afterwards, preferred leader first
+    #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = value_parser!(i32).range(0..))]
+    #[arg(required = true)]
+    replicas: Vec<i32>,
+}
 
 pub(super) fn commands() -> [Command; 3] {
     let rebalance = Command::new("rebalance")
@@ -25,91 +59,59 @@ pub(super) fn commands() -> [Command; 3] {
         .after_help(
             "Example: chronik cluster reassign orders --partition 0 --replicas 2,3,4 --wait",
         )
-        .arg(Arg::new("TOPIC").required(true).help("Topic name"))
-        .arg(id_list("partition").help("Partitions to move [default: all]"))
-        .arg(
-            id_list("replicas")
-                .required(true)
-                .help("Their replicas afterwards, preferred leader first"),
-        )
+        .args(args_of::<ReassignOptions>())
         .args(move_options());
-    let cancel = flag(
-        "cancel",
-        "Cancel the moves; without --topic, also unfinished drains and removals",
-    );
     let moves = Command::new("moves")
         .about("List, follow or cancel the partition moves in progress")
         .args(wait_options())
-        .arg(cancel.conflicts_with("wait"))
-        .arg(
-            Arg::new("topic")
-                .long("topic")
-                .value_name("NAME")
-                .requires("cancel")
-                .conflicts_with("wait")
-                .help("Cancel only the moves of this topic"),
-        )
-        .arg(
-            id_list("partition")
-                .requires("topic")
-                .conflicts_with("wait")
-                .help("Cancel only the moves of these partitions of the topic"),
-        );
+        .args(args_of::<MovesOptions>());
     [rebalance, reassign, moves].map(|command| command.arg(json_flag()).args(address::options()))
 }
 
-pub(super) fn id_list(name: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .value_name("N,...")
-        .action(ArgAction::Append)
-        .value_delimiter(',')
-        .value_parser(value_parser!(i32).range(0..))
-}
-
-pub(super) fn ids<T>(args: &ArgMatches, name: &str, new: fn(i32) -> T) -> Vec<T> {
-    let ids = args.get_many::<i32>(name).into_iter().flatten();
-    ids.copied().map(new).collect()
+pub(super) fn ids<T>(numbers: &[i32], new: fn(i32) -> T) -> Vec<T> {
+    numbers.iter().copied().map(new).collect()
 }
 
 pub(super) async fn rebalance(args: &ArgMatches, target: &Target) -> Outcome {
     let client = connect_to(target, ClientOptions::default()).await?;
-    let as_json = args.get_flag("json");
+    let as_json = output::is_json(args);
     operate::run(&client, &Operation::Rebalance, Mode::of(args), as_json).await
 }
 
 pub(super) async fn reassign(args: &ArgMatches, target: &Target) -> Outcome {
-    let topic: &String = args.get_one("TOPIC").expect("clap requires the topic");
+    let options: ReassignOptions = parsed(args);
+    let topic = &options.topic;
     let client = connect_to(target, ClientOptions::default()).await?;
     let known = match client.topic(topic, IfMissing::Fail).await {
         Ok(known) => known,
         Err(error) => return Err(explain_existing(&client, &error).await),
     };
-    let mut partitions = ids(args, "partition", PartitionId::new);
+    let mut partitions = ids(&options.partition, PartitionId::new);
     if partitions.is_empty() {
         partitions.extend(known.partitions.keys());
     }
     let operation = Operation::Reassign {
         topic: topic.clone(),
         partitions,
-        replicas: ids(args, "replicas", NodeId::new),
+        replicas: ids(&options.replicas, NodeId::new),
     };
-    operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await
+    operate::run(&client, &operation, Mode::of(args), output::is_json(args)).await
 }
 
 pub(super) async fn moves(args: &ArgMatches, target: &Target) -> Outcome {
+    let options: MovesOptions = parsed(args);
     let client = connect_to(target, ClientOptions::default()).await?;
-    let as_json = args.get_flag("json");
-    if args.get_flag("cancel") {
-        let operation = match args.get_one::<String>("topic") {
+    let as_json = output::is_json(args);
+    if options.cancel {
+        let operation = match &options.topic {
             Some(topic) => {
-                Operation::CancelMoves(topic.clone(), ids(args, "partition", PartitionId::new))
+                Operation::CancelMoves(topic.clone(), ids(&options.partition, PartitionId::new))
             }
             None => Operation::CancelAllMoves,
         };
         return operate::run(&client, &operation, Mode::Submit, as_json).await;
     }
-    if args.get_flag("wait") {
+    if parsed::<WaitOptions>(args).wait {
         wait(&client, args).await
     } else {
         list(&client, as_json).await
@@ -117,10 +119,10 @@ pub(super) async fn moves(args: &ArgMatches, target: &Target) -> Outcome {
 }
 
 async fn wait(client: &Client, args: &ArgMatches) -> Outcome {
-    let waiter = Waiter::new(Goal::Idle, &[], args.get_one("timeout").copied())?;
+    let waiter = Waiter::new(Goal::Idle, &[], parsed::<WaitOptions>(args).timeout)?;
     let ended = waiter.run(client).await;
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let error = ended.as_ref().err().map(|failure| &failure.message);
         out.json(&json!({ "complete": ended.is_ok(), "error": error }))?;
     } else if let Ok(reached) = &ended {

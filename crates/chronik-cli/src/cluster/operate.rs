@@ -14,54 +14,60 @@ use chronik_io::ExitCode;
 use chronik_types::{ErrorCode, NodeId};
 use clap::{Arg, ArgMatches, value_parser};
 
-use super::super::output::Output;
+use super::super::output::{self, Output};
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::words;
-use crate::args::flag;
+use crate::args::{arg_of, args_of, parsed};
 use crate::json;
 pub(super) use goal::Goal;
 pub(super) use wait::Waiter;
 
 pub(crate) fn json_flag() -> Arg {
-    flag("json", "Print one line of JSON instead of text")
+    output::json_flag().help("Print one line of JSON instead of text")
+}
+
+#[derive(clap::Args)]
+struct NodeArg {
+    /// The node's id
+    #[arg(value_name = "NODE", value_parser = value_parser!(i32).range(0..))]
+    node: i32,
 }
 
 pub(super) fn node_arg() -> Arg {
-    Arg::new("NODE")
-        .required(true)
-        .value_parser(value_parser!(i32).range(0..))
-        .help("The node's id")
+    arg_of::<NodeArg>()
 }
 
 pub(super) fn node(args: &ArgMatches) -> NodeId {
-    NodeId::new(*args.get_one("NODE").expect("clap requires the node"))
+    NodeId::new(parsed::<NodeArg>(args).node)
+}
+
+#[derive(clap::Args)]
+pub(super) struct WaitOptions {
+    /// Show the progress until the moves are complete; Ctrl-C ends only the waiting
+    #[arg(long)]
+    pub(super) wait: bool,
+    /// Fail if the moves are not complete after this long; they continue
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "wait")]
+    pub(super) timeout: Option<Duration>,
 }
 
 /// The options `--wait` and `--timeout`.
-pub(super) fn wait_options() -> [Arg; 2] {
-    [
-        flag(
-            "wait",
-            "Show the progress until the moves are complete; Ctrl-C ends only the waiting",
-        ),
-        Arg::new("timeout")
-            .long("timeout")
-            .value_name("DURATION")
-            .value_parser(parse_duration)
-            .requires("wait")
-            .help("Fail if the moves are not complete after this long; they continue"),
-    ]
+pub(super) fn wait_options() -> Vec<Arg> {
+    args_of::<WaitOptions>()
+}
+
+#[derive(clap::Args)]
+pub(crate) struct DryRunFlag {
+    /// Show the moves and the load of each node afterwards, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// The options of a command that moves replicas, which [`Mode::of`] reads.
-pub(crate) fn move_options() -> [Arg; 3] {
-    let dry_run = flag(
-        "dry-run",
-        "Show the moves and the load of each node afterwards, and change nothing",
-    );
-    let [wait, timeout] = wait_options();
-    [dry_run.conflicts_with("wait"), wait, timeout]
+pub(crate) fn move_options() -> Vec<Arg> {
+    let dry_run = arg_of::<DryRunFlag>();
+    [vec![dry_run.conflicts_with("wait")], wait_options()].concat()
 }
 
 /// Whether a command only previews its operation, submits it, or also waits for it.
@@ -75,9 +81,10 @@ pub(crate) enum Mode {
 
 impl Mode {
     pub(crate) fn of(args: &ArgMatches) -> Self {
-        match (args.get_flag("dry-run"), args.get_flag("wait")) {
+        let options: WaitOptions = parsed(args);
+        match (parsed::<DryRunFlag>(args).dry_run, options.wait) {
             (true, _) => Self::DryRun,
-            (false, true) => Self::Wait(args.get_one("timeout").copied()),
+            (false, true) => Self::Wait(options.timeout),
             (false, false) => Self::Submit,
         }
     }

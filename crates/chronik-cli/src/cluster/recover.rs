@@ -9,13 +9,15 @@ use std::time::Duration;
 use chronik_client::{Connection, ConnectionOptions};
 use chronik_io::ExitCode;
 use chronik_protocol::generated::{RecoverQuorumRequest, RecoverQuorumResponse};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::super::connection::Target;
-use super::super::output::{Output, table};
+use super::super::output::{self, Output, table};
 use super::super::{Failure, Outcome, confirm};
 use super::{address, explain};
+use crate::args::{args_of, parsed};
+use crate::confirm::YesFlag;
 
 /// How long the recovered quorum may take to elect a controller.
 const ELECTION_TIMEOUT_MS: i32 = 30_000;
@@ -23,25 +25,31 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of partitions that are listed without `--json`.
 const LISTED_MAX: usize = 20;
 
+#[derive(clap::Args)]
+struct Options {
+    /// Show what would be lost, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
 pub(super) fn command() -> Command {
-    let flag = |name| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("recover")
         .about("Recover the metadata quorum on a survivor, after a majority of the voters is lost for good")
-        .arg(flag("dry-run").help("Show what would be lost, and change nothing"))
+        .args(args_of::<Options>())
         .arg(confirm::yes_flag())
-        .arg(flag("json").help("Print one line of JSON instead of text"))
+        .arg(output::json_flag().help("Print one line of JSON instead of text"))
         .args(address::options())
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let survivor = connect(target).await?;
-    let is_dry_run = args.get_flag("dry-run");
-    if !is_dry_run && !args.get_flag("yes") {
+    let is_dry_run = parsed::<Options>(args).dry_run;
+    if !is_dry_run && !parsed::<YesFlag>(args).yes {
         confirm(&survivor).await?;
     }
     let response = request(&survivor, is_dry_run).await?;
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&to_json(&response, !is_dry_run))?;
     } else {
         out.line(&to_text(&response))?;

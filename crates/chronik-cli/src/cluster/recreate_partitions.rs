@@ -4,16 +4,18 @@
 
 use chronik_client::{ClientOptions, Operation};
 use chronik_types::NodeId;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 use super::super::connection::Target;
-use super::super::output::note;
+use super::super::output::{self, note};
 use super::super::{Outcome, confirm};
-use super::moves::{id_list, ids};
+use super::moves::ids;
 use super::operate::plan::{counted, moves_table};
 use super::operate::{self, Mode, json_flag};
 use super::{address, connect_to};
-use crate::args::flag;
+use crate::args::{args_of, parsed};
+use crate::confirm::YesFlag;
+use clap::value_parser;
 
 const HELP: &str = "\
 Only offline partitions whose replicas are all on the named nodes are recreated.
@@ -21,40 +23,40 @@ They get new replicas on running nodes, and start again at offset 0. A named nod
 that returns keeps its old logs as stray directories.
 Example: chronik cluster recreate-partitions --lost-nodes 2,3 --dry-run";
 
+#[derive(clap::Args)]
+struct Options {
+    /// The nodes whose data is lost
+    #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = value_parser!(i32).range(0..))]
+    #[arg(required = true)]
+    lost_nodes: Vec<i32>,
+    /// Only this topic; may be repeated [default: all]
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// Show the partitions and their new replicas, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
 pub(super) fn command() -> Command {
     Command::new("recreate-partitions")
         .about("Recreate partitions without records, after all their replicas are lost for good")
         .after_help(HELP)
-        .arg(
-            id_list("lost-nodes")
-                .required(true)
-                .help("The nodes whose data is lost"),
-        )
-        .arg(
-            Arg::new("topic")
-                .long("topic")
-                .value_name("NAME")
-                .action(ArgAction::Append)
-                .help("Only this topic; may be repeated [default: all]"),
-        )
-        .arg(flag(
-            "dry-run",
-            "Show the partitions and their new replicas, and change nothing",
-        ))
+        .args(args_of::<Options>())
         .arg(confirm::yes_flag())
         .arg(json_flag())
         .args(address::options())
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
+    let options: Options = parsed(args);
     let client = connect_to(target, ClientOptions::default()).await?;
-    let topics = args.get_many::<String>("topic").into_iter().flatten();
-    let lost = ids(args, "lost-nodes", NodeId::new);
+    let topics = options.topic.iter();
+    let lost = ids(&options.lost_nodes, NodeId::new);
     let operation = Operation::RecreatePartitions {
         lost,
         topics: topics.cloned().collect(),
     };
-    let mut mode = if args.get_flag("dry-run") {
+    let mut mode = if options.dry_run {
         Mode::DryRun
     } else {
         Mode::Submit
@@ -62,7 +64,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     if mode == Mode::DryRun {
         note("chronik: warning: without --dry-run, each listed partition loses all its records");
     }
-    if mode == Mode::Submit && !args.get_flag("yes") {
+    if mode == Mode::Submit && !parsed::<YesFlag>(args).yes {
         let plan = client.operate(&operation, true).await;
         let plan = plan.map_err(operate::explain)?;
         if plan.refusal.is_some() || plan.moves.is_empty() {
@@ -79,5 +81,5 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
             confirm::confirm(&text, "recreate them")?;
         }
     }
-    operate::run(&client, &operation, mode, args.get_flag("json")).await
+    operate::run(&client, &operation, mode, output::is_json(args)).await
 }

@@ -191,7 +191,7 @@ fn stop(args: &ArgMatches, mut progress: Progress, node: NodeId, cause: &Failure
         cause.message,
         remaining.join(",")
     );
-    if args.get_flag("json") {
+    if output::is_json(args) {
         progress.error = Some(text.clone());
         // The failure of the restart matters more than one to print it.
         let _ = output::result(args, &progress, "");

@@ -11,16 +11,17 @@ use chronik_client::{Client, ClientError, ClientOptions, ConnectionOptions, Node
 use chronik_findings::Severity;
 use chronik_io::{Clock, ExitCode};
 use chronik_types::words::span;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use tokio::signal::unix::SignalKind;
 use tokio::time::Instant;
 
 use super::super::connection::{Target, advice};
 use super::super::os::signals;
-use super::super::output::{Output, size, table};
+use super::super::output::{self, Output, size, table};
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::{address, explain_at, moves, partitions, words};
+use crate::args::{args_of, parsed};
 use crate::json;
 use crate::time::rfc3339;
 
@@ -63,52 +64,43 @@ Warnings, notes and modes do not make a cluster unhealthy.
 Exit codes: 0 the cluster is healthy; 1 it is unhealthy or unreachable.
 Example: chronik cluster status --bootstrap HOST:9092 --wait-healthy 30s";
 
+#[derive(clap::Args)]
+struct Options {
+    /// Refresh every two seconds until interrupted
+    #[arg(long)]
+    watch: bool,
+    /// Wait up to this long, such as 30s, for the cluster to become healthy; use between the steps of a rolling restart
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "watch")]
+    wait_healthy: Option<Duration>,
+    /// Require at least N registered nodes, for example after adding a broker
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+    nodes: Option<u16>,
+}
+
 pub(super) fn command() -> Command {
     Command::new("status")
         .visible_alias("info")
         .about("Show cluster health: brokers, the controller quorum, partitions, and findings about groups and clients")
         .after_help(HELP)
         .arg(
-            Arg::new("json")
-                .long("json")
-                .action(ArgAction::SetTrue)
+            output::json_flag()
                 .help("Print one line of JSON instead of tables"),
         )
-        .arg(
-            Arg::new("watch")
-                .long("watch")
-                .action(ArgAction::SetTrue)
-                .help("Refresh every two seconds until interrupted"),
-        )
-        .arg(
-            Arg::new("wait-healthy")
-                .long("wait-healthy")
-                .value_name("DURATION")
-                .value_parser(parse_duration)
-                .conflicts_with("watch")
-                .help("Wait up to this long, such as 30s, for the cluster to become healthy; use between the steps \
-                       of a rolling restart"),
-        )
-        .arg(
-            Arg::new("nodes")
-                .long("nodes")
-                .value_name("N")
-                .value_parser(value_parser!(u16).range(1..))
-                .help("Require at least N registered nodes, for example after adding a broker"),
-        )
+        .args(args_of::<Options>())
         .args(address::options())
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
+    let options: Options = parsed(args);
     let mut poller = StatusPoller {
         args,
         target,
         client: None,
     };
-    if args.get_flag("watch") {
+    if options.watch {
         return watch(poller).await;
     }
-    let report = match args.get_one::<Duration>("wait-healthy") {
+    let report = match &options.wait_healthy {
         Some(timeout) => poller.wait_healthy(*timeout).await?,
         None => poller.poll().await?,
     };
@@ -142,7 +134,7 @@ async fn watch(poller: StatusPoller<'_>) -> Outcome {
 
 /// Prints the status repeatedly. Returns only if the output, the TLS handshake or the login fails.
 async fn show(mut poller: StatusPoller<'_>) -> Outcome {
-    let as_json = poller.args.get_flag("json");
+    let as_json = output::is_json(poller.args);
     let mut out = Output::new();
     loop {
         let poll = match poller.try_poll().await {
@@ -202,8 +194,9 @@ impl StatusPoller<'_> {
                 self.client.insert(client)
             }
         };
+        let options: Options = parsed(self.args);
         let mut overview = Overview::take(client, &self.target.addresses, words).await?;
-        if self.args.contains_id("wait-healthy") {
+        if options.wait_healthy.is_some() {
             // Downgrade reported problems to warnings so that they do not block `--wait-healthy`. The wait is used
             // during a rolling restart, and that restart may be what fixes the problem, for example by replacing a
             // certificate.
@@ -212,8 +205,8 @@ impl StatusPoller<'_> {
             }
         }
         let mut health = Health::of(&overview);
-        if let Some(nodes) = self.args.get_one::<u16>("nodes") {
-            health.expect(usize::from(*nodes), &overview);
+        if let Some(nodes) = options.nodes {
+            health.expect(usize::from(nodes), &overview);
         }
         Ok(StatusReport(Status { overview, health }))
     }
@@ -264,7 +257,7 @@ struct StatusReport(Status);
 
 impl StatusReport {
     fn print(&self, out: &mut Output, args: &ArgMatches) -> Result<(), Failure> {
-        if args.get_flag("json") {
+        if output::is_json(args) {
             out.json(&self.0.json())
         } else {
             out.line(&self.text())

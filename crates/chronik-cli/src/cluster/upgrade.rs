@@ -10,11 +10,11 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::super::connection::Target;
-use super::super::output::Output;
+use super::super::output::{self, Output};
 use super::super::{Failure, Outcome};
 use super::operate::{self, json_flag};
 use super::{address, connect_to};
-use crate::args::flag;
+use crate::args::{args_of, parsed};
 
 const FEATURE: &str = ChronikVersion::NAME;
 
@@ -25,29 +25,33 @@ Afterwards it cannot.
 Exit codes: 0 the cluster is at the highest level that any node supports; 1 a node
 holds the upgrade back, or the cluster is unreachable.";
 
+#[derive(clap::Args)]
+struct Options {
+    /// Show the level that would be finalised, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
 pub(super) fn command() -> Command {
     Command::new("upgrade")
         .about(
             "Finish a rolling upgrade: finalise the highest feature level that all nodes support",
         )
         .after_help(HELP)
-        .arg(flag(
-            "dry-run",
-            "Show the level that would be finalised, and change nothing",
-        ))
+        .args(args_of::<Options>())
         .arg(json_flag())
         .args(address::options())
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let client = connect_to(target, ClientOptions::default()).await?;
-    let dry_run = args.get_flag("dry-run");
+    let dry_run = parsed::<Options>(args).dry_run;
     let (levels, changes) = finalise(&client, dry_run).await?;
     let before = levels.finalised;
     let after = levels.possible;
     let raised = changes.iter().filter(|(_, from, to)| to > from);
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let held_back_by: Vec<_> = levels.held_back_by.iter().map(|id| id.get()).collect();
         let mut result = json!({
             "feature": FEATURE,

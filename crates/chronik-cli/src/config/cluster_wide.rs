@@ -6,7 +6,7 @@
 use chronik_client::{Client, ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 use chronik_settings::{Scope, Setting, Source, broker_setting_effect, without_effect};
 use chronik_types::NodeId;
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::super::confirm::yes_flag;
@@ -14,20 +14,31 @@ use super::super::output::{self, Output, table};
 use super::super::topic::backup::wait_option;
 use super::super::topic::parse_config;
 use super::super::{Outcome, cluster};
-use crate::args::{flag, option};
+use crate::args::{args_of, parsed};
 use crate::config_sources;
 use crate::guard;
+
+#[derive(clap::Args)]
+struct DescribeOptions {
+    /// Include settings that have their default value
+    #[arg(long)]
+    all: bool,
+}
 
 pub(super) fn describe_command() -> Command {
     with_target(Command::new("describe").about(
         "Show the settings of a topic, broker, cluster or group, and the source of each value",
     ))
-    .arg(flag(
-        "all",
-        "Include settings that have their default value",
-    ))
-    .arg(flag("json", "Print one line of JSON instead of a table"))
+    .args(args_of::<DescribeOptions>())
+    .arg(output::json_flag().help("Print one line of JSON instead of a table"))
     .arg(cluster::bootstrap())
+}
+
+#[derive(clap::Args)]
+struct SetOptions {
+    /// Settings and their new values
+    #[arg(value_name = "NAME=VALUE", num_args = 1.., required = true, value_parser = parse_config)]
+    change: Vec<(String, String)>,
 }
 
 pub(super) fn set_command() -> Command {
@@ -35,70 +46,73 @@ pub(super) fn set_command() -> Command {
         Command::new("set").about("Set dynamic settings; either all changes are applied or none"),
     )
     .after_help("Example: chronik config set --topic orders retention.ms=86400000")
-    .arg(
-        Arg::new("change")
-            .value_name("NAME=VALUE")
-            .num_args(1..)
-            .required(true)
-            .value_parser(parse_config)
-            .help("Settings and their new values"),
-    )
+    .args(args_of::<SetOptions>())
     .args(guard_options())
     .arg(output::json_flag())
     .arg(cluster::bootstrap())
 }
 
+#[derive(clap::Args)]
+struct UnsetOptions {
+    /// Settings to remove
+    #[arg(value_name = "NAME", num_args = 1.., required = true)]
+    change: Vec<String>,
+}
+
 pub(super) fn unset_command() -> Command {
     with_target(Command::new("unset").about("Remove dynamic settings, reverting to the defaults"))
-        .arg(
-            Arg::new("change")
-                .value_name("NAME")
-                .num_args(1..)
-                .required(true)
-                .help("Settings to remove"),
-        )
+        .args(args_of::<UnsetOptions>())
         .args(guard_options())
         .arg(output::json_flag())
         .arg(cluster::bootstrap())
 }
 
-fn guard_options() -> [Arg; 3] {
+#[derive(clap::Args)]
+struct GuardOptions {
+    /// Show what the change would delete, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn guard_options() -> Vec<Arg> {
     [
-        yes_flag(),
-        flag(
-            "dry-run",
-            "Show what the change would delete, and change nothing",
-        ),
-        wait_option(),
+        vec![yes_flag()],
+        args_of::<GuardOptions>(),
+        vec![wait_option()],
     ]
+    .concat()
+}
+
+#[derive(clap::Args)]
+struct TargetOptions {
+    /// Settings of this topic
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Settings of this broker
+    #[arg(long, value_name = "ID", value_parser = value_parser!(i32).range(0..))]
+    broker: Option<i32>,
+    /// Cluster-wide broker defaults; per-broker settings override them
+    #[arg(long)]
+    cluster: bool,
+    /// Settings of this group
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
 }
 
 fn with_target(command: Command) -> Command {
-    command
-        .arg(option("topic", "TOPIC", "Settings of this topic"))
-        .arg(
-            option("broker", "ID", "Settings of this broker")
-                .value_parser(value_parser!(i32).range(0..)),
-        )
-        .arg(
-            Arg::new("cluster")
-                .long("cluster")
-                .action(ArgAction::SetTrue)
-                .help("Cluster-wide broker defaults; per-broker settings override them"),
-        )
-        .arg(option("group", "GROUP", "Settings of this group"))
-        .group(
-            ArgGroup::new("target")
-                .args(["topic", "broker", "cluster", "group"])
-                .required(true),
-        )
+    command.args(args_of::<TargetOptions>()).group(
+        ArgGroup::new("target")
+            .args(["topic", "broker", "cluster", "group"])
+            .required(true),
+    )
 }
 
 fn target(args: &ArgMatches) -> ConfigTarget {
-    let text = |name: &str| args.get_one::<String>(name).cloned();
-    match (text("topic"), args.get_one::<i32>("broker"), text("group")) {
+    let options: TargetOptions = parsed(args);
+
+    match (options.topic, options.broker, options.group) {
         (Some(topic), ..) => ConfigTarget::Topic(topic),
-        (None, Some(node), _) => ConfigTarget::Broker(NodeId::new(*node)),
+        (None, Some(node), _) => ConfigTarget::Broker(NodeId::new(node)),
         (None, None, Some(group)) => ConfigTarget::Group(group),
         (None, None, None) => ConfigTarget::Cluster,
     }
@@ -121,11 +135,11 @@ pub(super) async fn describe(args: &ArgMatches) -> Outcome {
         Err(error) => return Err(cluster::explain_existing(&client, &error).await),
     };
     entries.sort_by(|a, b| a.name.cmp(&b.name));
-    if !args.get_flag("all") {
+    if !parsed::<DescribeOptions>(args).all {
         entries.retain(|entry| entry.source != ConfigSource::Default);
     }
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let entries: Vec<_> = entries.iter().map(|entry| to_json(scope, entry)).collect();
         out.json(&entries)?;
     } else if entries.is_empty() {
@@ -169,8 +183,9 @@ fn row(scope: Scope, entry: ConfigEntry) -> Vec<String> {
 }
 
 pub(super) async fn set(args: &ArgMatches) -> Outcome {
-    let given = args.get_many::<(String, String)>("change");
-    let changes = given.into_iter().flatten().cloned();
+    let options: SetOptions = parsed(args);
+    let given = options.change.iter();
+    let changes = given.cloned();
     let is_secret = |(name, value): &(String, String)| {
         config_sources::is_secret(&(name.clone(), value.clone(), Source::Flag))
     };
@@ -185,14 +200,15 @@ pub(super) async fn set(args: &ArgMatches) -> Outcome {
 }
 
 pub(super) async fn unset(args: &ArgMatches) -> Outcome {
-    let given = args.get_many::<String>("change").into_iter().flatten();
+    let options: UnsetOptions = parsed(args);
+    let given = options.change.iter();
     alter(args, given.cloned().map(ConfigChange::Delete).collect()).await
 }
 
 async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     let target = target(args);
     let client = cluster::connect(args).await?;
-    if args.get_flag("dry-run") {
+    if parsed::<GuardOptions>(args).dry_run {
         return dry_run(args, &client, &target, &changes).await;
     }
     let deleted = guard::before_settings(args, &client, &target, &changes).await?;

@@ -13,12 +13,13 @@ use chronik_settings::{
     Kind, Setting, Source, broker_setting_effect, check_unknown_restriction, is_kept_by_cluster,
 };
 use chronik_types::words::shell_word;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 use super::super::config_sources::kafka::{self, Purpose, Translation};
 use super::super::config_sources::{self, RawSettings, properties};
-use super::super::output::{Output, json_flag, make_private, note};
+use super::super::output::{self, Output, json_flag, make_private, note};
 use super::super::{Failure, Outcome};
+use crate::args::{args_of, parsed};
 
 /// The settings that `config import` also accepts as flags, because a Chronik cluster needs them and a Kafka file may
 /// lack them.
@@ -29,6 +30,13 @@ const FLAGS: [&str; 4] = [
     name::CLUSTER_SECRET_FILE,
 ];
 
+#[derive(clap::Args)]
+struct Options {
+    /// A Kafka broker's server.properties
+    #[arg(value_name = "FILE")]
+    file: String,
+}
+
 pub(super) fn command() -> Command {
     let command = Command::new("import")
         .about("Convert a Kafka server.properties file to a TOML configuration file")
@@ -36,13 +44,14 @@ pub(super) fn command() -> Command {
              Fails with exit code 2 if the result would not start, or would lose the node's cluster; the flags add \
              what Kafka's file lacks.\n\
              Example: chronik config import server.properties > chronik.toml")
-        .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"))
+        .args(args_of::<Options>())
         .arg(json_flag());
     config_sources::with_flags(command, FLAGS.into_iter().filter_map(Setting::by_name))
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let path: &String = args.get_one("FILE").expect("clap requires the file");
+    let options: Options = parsed(args);
+    let path = &options.file;
     let usage = |text: String| Failure::new(ExitCode::Usage, text);
     let text = crate::text_file::read(path, chronik_io::text::decode_config).map_err(usage)?;
     let imported = import(
@@ -64,7 +73,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         make_private();
     }
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&serde_json::json!({ "toml": toml, "warnings": remarks }))?;
         return out.flush();
     }

@@ -14,7 +14,7 @@ use chronik_io::task::BoxFuture;
 use chronik_registry_client::{HttpTransport, Login, Registry, RegistryError};
 use chronik_tls::rustls::ClientConfig;
 use chronik_tls::{Store, TlsSettings};
-use clap::ArgMatches;
+use clap::{ArgMatches, ValueHint};
 use tokio::time::timeout;
 
 use super::super::output::{note, printable};
@@ -50,6 +50,29 @@ pub(crate) struct RegistrySettings {
     prefix: &'static str,
 }
 
+/// The options for the registry from which `schema import` copies.
+#[derive(clap::Args)]
+pub(crate) struct SourceOptions {
+    /// User at the source; the password comes from --source-password-file, CHRONIK_SOURCE_PASSWORD or a prompt
+    #[arg(long, value_name = "NAME")]
+    source_username: Option<String>,
+    /// File with the password of --source-username
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    source_password_file: Option<String>,
+    /// File with a Bearer token for the source; CHRONIK_SOURCE_TOKEN is the token itself
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    source_token_file: Option<String>,
+    /// Trust these certificate authorities for the source [default: the system's]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    source_ca: Option<String>,
+    /// Client certificate for the source
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    source_cert: Option<String>,
+    /// Private key of --source-cert, if that file does not contain it
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    source_key: Option<String>,
+}
+
 impl RegistrySettings {
     /// Reads the registry settings from the connection options.
     pub(crate) fn read(args: &ArgMatches) -> Result<Self, Failure> {
@@ -62,7 +85,7 @@ impl RegistrySettings {
     }
 
     /// Reads the registry settings from the `--source-` options, which inherit nothing from the connection options.
-    pub(crate) fn of_source(args: &ArgMatches, url: &str) -> Result<Self, Failure> {
+    pub(crate) fn of_source(options: SourceOptions, url: &str) -> Result<Self, Failure> {
         let mut settings = Settings::default();
         settings.set(s::REGISTRY_URL, url);
         for (name, variable) in [
@@ -73,11 +96,16 @@ impl RegistrySettings {
                 settings.set(name, &value);
             }
         }
-        for id in args.ids() {
-            if let Some(name) = id.as_str().strip_prefix("source-")
-                && let Some(value) = args.get_one::<String>(id.as_str())
-            {
-                settings.set(&format!("registry-{name}"), value);
+        for (name, value) in [
+            (s::REGISTRY_USERNAME, options.source_username),
+            (s::REGISTRY_PASSWORD_FILE, options.source_password_file),
+            (s::REGISTRY_TOKEN_FILE, options.source_token_file),
+            (s::REGISTRY_CA, options.source_ca),
+            (s::REGISTRY_CERT, options.source_cert),
+            (s::REGISTRY_KEY, options.source_key),
+        ] {
+            if let Some(value) = value {
+                settings.set(name, &value);
             }
         }
         let prefix = "source";

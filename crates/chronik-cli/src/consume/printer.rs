@@ -13,9 +13,12 @@ use clap::ArgMatches;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::super::format::{Field, Format};
-use super::super::output::{Output, json_line};
+use super::super::output::{self, Output, json_line};
 use super::super::{Failure, Outcome};
+use super::Options;
+use super::selection::DecodeOptions;
 use super::selection::Selection;
+use crate::args::parsed;
 
 /// No further record is fetched while this much output is waiting to be written.
 const BUFFER_BYTES: usize = 1 << 16;
@@ -44,22 +47,24 @@ pub(super) struct Printer {
 
 impl Printer {
     pub(super) fn new(args: &ArgMatches, limit: Option<u64>) -> Self {
+        let options: Options = parsed(args);
+        let decode: DecodeOptions = parsed(args);
         let shown = [
-            ("show-timestamp", Field::Date),
-            ("show-topic", Field::Topic),
-            ("show-partition", Field::Partition),
-            ("show-offset", Field::Offset),
-            ("show-key", Field::Key),
-            ("show-headers", Field::Headers),
+            (options.show_timestamp, Field::Date),
+            (options.show_topic, Field::Topic),
+            (options.show_partition, Field::Partition),
+            (options.show_offset, Field::Offset),
+            (options.show_key, Field::Key),
+            (options.show_headers, Field::Headers),
         ];
-        let fields = shown.iter().filter(|(name, _)| args.get_flag(name));
+        let fields = shown.iter().filter(|(is_shown, _)| *is_shown);
         let mut fields: Vec<_> = fields.map(|(_, field)| *field).collect();
         fields.push(Field::Value);
-        let format = args.get_one::<Format>("format").cloned();
+        let format = options.format.clone();
         let format = format.unwrap_or_else(|| Format::tabbed(&fields));
-        let null: &String = args.get_one("null-value").expect("clap has a default");
-        let columns: Columns = args.get_one("columns").cloned().unwrap_or_default();
-        let (first_line, style) = match (args.get_flag("json"), args.get_flag("csv")) {
+        let null = &options.null_value;
+        let columns: Columns = decode.columns.clone().unwrap_or_default();
+        let (first_line, style) = match (output::is_json(args), decode.csv) {
             (true, _) => (String::new(), Style::Json),
             (_, true) => (csv::header(&columns), Style::Csv(columns)),
             _ => (String::new(), Style::Text(format)),

@@ -12,11 +12,11 @@ use chronik_records::{
 };
 use chronik_registry_client::Decoder;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{ArgMatches, Command};
 use tokio::sync::OnceCell;
 
 use super::search_progress::SearchProgress;
-use crate::args::{flag, option};
+use crate::args::{args_of, parsed, with_help};
 use crate::connection::Target;
 use crate::output::{note, printable};
 use crate::{Failure, Outcome};
@@ -24,70 +24,71 @@ use crate::{Failure, Outcome};
 /// The maximum number of distinct reasons that are reported for records that could not be decoded.
 const REASONS_MAX: usize = 100;
 
-pub(super) fn options() -> [Arg; 9] {
-    [
-        filter_option(
-            "Print only records whose fields match, such as 'status = \"PAID\" and total > 100'; --count and --last \
-             count the matches, and a group also commits the other records",
-        ),
-        option(
-            "search",
-            "TEXT",
-            "Print only records with this text in their key, value or headers, in any case",
-        )
-        .allow_hyphen_values(true),
-        option(
-            "key",
-            "TEXT",
-            "Print only records with this key; all partitions are searched",
-        )
-        .conflicts_with_all(["group", "share-group"]),
-        flag(
-            "decode",
-            "Print keys and values that have a schema id as JSON; this is the default on a terminal, with \
-                        --csv, and if --registry-url, its variable or a profile names a registry",
-        ),
-        flag(
-            "no-decode",
-            "Print, filter and search the bytes, even on a terminal or if a registry is \
-                           named",
-        )
-        .conflicts_with("decode"),
-        encoding_option(
-            "key-format",
-            "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto \
-             for filters and --csv, otherwise the bytes]",
-        ),
-        encoding_option(
-            "value-format",
-            "Decode values in the same way; auto is text or hex",
-        ),
-        Arg::new("csv")
-            .long("csv")
-            .action(ArgAction::SetTrue)
-            .conflicts_with_all(["json", "format", "fields"])
-            .help("Print CSV for a spreadsheet, in which formulas stay text"),
-        option(
-            "columns",
-            "FIELDS",
-            "Fields that --csv adds as columns, such as status,customer.id",
-        )
-        .requires("csv")
-        .value_parser(Columns::parse),
-    ]
+#[derive(clap::Args)]
+pub(super) struct DecodeOptions {
+    /// Print keys and values that have a schema id as JSON; this is the default on a terminal, with --csv, and if
+    /// --registry-url, its variable or a profile names a registry
+    #[arg(long, conflicts_with = "no_decode")]
+    pub(super) decode: bool,
+    /// Print CSV for a spreadsheet, in which formulas stay text
+    #[arg(long, conflicts_with_all = ["json", "format", "fields"])]
+    pub(super) csv: bool,
+    /// Fields that --csv adds as columns, such as status,customer.id
+    #[arg(long, value_name = "FIELDS", requires = "csv", value_parser = Columns::parse)]
+    pub(super) columns: Option<Columns>,
 }
 
-pub(crate) fn filter_option(help: &'static str) -> Arg {
-    option("filter", "FILTER", help)
-        .value_parser(|text: &str| Filter::parse(text, Clock::real().wall().as_millis()))
+pub(super) fn with_options(command: Command) -> Command {
+    let contents = with_help::<Contents>(&[
+        "Print only records whose fields match, such as 'status = \"PAID\" and total > 100'; --count and --last count \
+         the matches, and a group also commits the other records",
+        "Print only records with this text in their key, value or headers, in any case",
+        "Print only records with this key; all partitions are searched",
+        "Print, filter and search the bytes, even on a terminal or if a registry is named",
+        "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto for \
+         filters and --csv, otherwise the bytes]",
+        "Decode values in the same way; auto is text or hex",
+    ]);
+    command
+        .args(contents)
+        .mut_arg("key", |key| {
+            key.conflicts_with_all(["group", "share_group"])
+        })
+        .args(args_of::<DecodeOptions>())
 }
 
-pub(crate) fn encoding_option(name: &'static str, help: &'static str) -> Arg {
-    let names = PossibleValuesParser::new(Encoding::NAMED.map(|(name, _)| name));
-    option(name, "FORMAT", help).value_parser(names.map(|given| {
+/// The options that select records by their contents, which several commands share. Each command has its own help.
+#[derive(clap::Args)]
+pub(crate) struct Contents {
+    #[arg(long, value_name = "FILTER")]
+    #[arg(value_parser = |text: &str| Filter::parse(text, Clock::real().wall().as_millis()))]
+    pub(crate) filter: Option<Filter>,
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub(crate) search: Option<String>,
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) key: Option<String>,
+    /// Filter and search the bytes, even if they have a schema id
+    #[arg(long)]
+    pub(crate) no_decode: bool,
+    /// How filters read keys [default: auto]
+    #[arg(long, value_name = "FORMAT", value_parser = encoding())]
+    pub(crate) key_format: Option<Encoding>,
+    /// How filters read values [default: auto]
+    #[arg(long, value_name = "FORMAT", value_parser = encoding())]
+    pub(crate) value_format: Option<Encoding>,
+}
+
+impl Contents {
+    pub(crate) const fn selects(&self) -> bool {
+        self.filter.is_some() || self.search.is_some() || self.key.is_some()
+    }
+}
+
+fn encoding() -> impl TypedValueParser<Value = Encoding> {
+    PossibleValuesParser::new(Encoding::NAMED.map(|(name, _)| name)).map(|given| {
         let named = Encoding::NAMED.into_iter().find(|(name, _)| *name == given);
         named.map(|(_, encoding)| encoding).unwrap_or_default()
-    }))
+    })
 }
 
 /// Which records are printed, and how they are decoded.
@@ -111,17 +112,14 @@ pub(crate) struct Selection {
 
 impl Selection {
     pub(crate) fn new(args: &ArgMatches) -> Self {
-        let search = args.get_one::<String>("search").map_or("", String::as_str);
+        let contents: Contents = parsed(args);
         Self {
-            filter: args.get_one("filter").cloned().unwrap_or_default(),
-            search: Search::new(search, SearchIn::All),
-            wanted_key: args.get_one("key").cloned(),
-            progress: ["filter", "search", "key"]
-                .iter()
-                .any(|id| args.contains_id(id))
-                .then(SearchProgress::new),
-            key: args.get_one("key-format").copied(),
-            value: args.get_one("value-format").copied(),
+            progress: contents.selects().then(SearchProgress::new),
+            filter: contents.filter.unwrap_or_default(),
+            search: Search::new(&contents.search.unwrap_or_default(), SearchIn::All),
+            wanted_key: contents.key,
+            key: contents.key_format,
+            value: contents.value_format,
             decoder: None,
             has_read: false,
             prints_decoded: false,
@@ -131,17 +129,19 @@ impl Selection {
 
     /// Finds the registry, if records are to be decoded.
     pub(super) async fn connect(&mut self, args: &ArgMatches, target: Target) -> Outcome {
-        let is_default = target.registry.is_named_for_commands() && !args.get_flag("no-decode");
-        let connected = if is_default || args.get_flag("decode") {
+        let options: DecodeOptions = parsed(args);
+        let is_default =
+            target.registry.is_named_for_commands() && !parsed::<Contents>(args).no_decode;
+        let connected = if is_default || options.decode {
             Some(Ok(Decoder::new(
                 target.registry.connect_beside(&target).await?,
             )))
         } else {
             None
         };
-        let may_decode = !args.get_flag("no-decode");
+        let may_decode = !parsed::<Contents>(args).no_decode;
         self.prints_decoded =
-            connected.is_some() || (may_decode && (stdout().is_terminal() || args.get_flag("csv")));
+            connected.is_some() || (may_decode && (stdout().is_terminal() || options.csv));
         if self.prints_decoded {
             self.decoder = Some(LazyDecoder::new(target, connected));
         } else {
@@ -152,8 +152,8 @@ impl Selection {
 
     /// Lets filters and searches read the records decoded with their schemas, unless `--no-decode` is given.
     pub(crate) fn decode_for_matching(&mut self, args: &ArgMatches, target: Target) {
-        if !args.get_flag("no-decode") && (args.contains_id("filter") || args.contains_id("search"))
-        {
+        let contents: Contents = parsed(args);
+        if !contents.no_decode && (contents.filter.is_some() || contents.search.is_some()) {
             self.decoder = Some(LazyDecoder::new(target, None));
         }
     }

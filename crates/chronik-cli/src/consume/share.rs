@@ -9,13 +9,15 @@ use chronik_client::{Acquire, Client, ClientError, ShareConsumer};
 use chronik_types::ErrorCode;
 use chronik_types::words::shell_word;
 use clap::ArgMatches;
-use clap::parser::ValueSource;
 
 use super::super::cluster::{explain, words};
 use super::super::connection::advice;
 use super::super::output::note;
 use super::super::{Failure, Outcome};
+use super::Options;
 use super::printer::Printer;
+use super::selection::Contents;
+use crate::args::parsed;
 use crate::failure;
 
 /// The maximum number of records to request in one poll. It equals Kafka's default `max.poll.records`.
@@ -110,26 +112,34 @@ pub(super) fn check_options(args: &ArgMatches, group: &str) -> Result<(), String
     let isolation = format!(
         "it is a setting of the group: `chronik config set --group {group} share.isolation.level=read_committed`"
     );
-    let refused: [(&[&str], &str); 5] = [
-        (&["from-beginning", "offset", "from", "last"], &start),
+    let options: Options = parsed(args);
+    let contents: Contents = parsed(args);
+    let no_end = "a queue has no end; stop with --count or --timeout";
+    let lost = "the records that do not match would be lost to the group";
+    let refused: [(&str, bool, &str); 10] = [
+        ("from-beginning", options.from_beginning, &start),
+        ("offset", options.offset.is_some(), &start),
+        ("from", options.from.is_some(), &start),
+        ("last", options.last.is_some(), &start),
+        ("to", options.to.is_some(), no_end),
+        ("exit-at-end", options.exit_at_end, no_end),
         (
-            &["to", "exit-at-end"],
-            "a queue has no end; stop with --count or --timeout",
+            "partition",
+            !crate::partitions::chosen(args).is_empty(),
+            "the coordinator assigns the partitions",
         ),
-        (&["partition"], "the coordinator assigns the partitions"),
+        ("filter", contents.filter.is_some(), lost),
+        ("search", contents.search.is_some(), lost),
         (
-            &["filter", "search"],
-            "the records that do not match would be lost to the group",
+            "isolation-level",
+            options.isolation_level.is_some(),
+            &isolation,
         ),
-        (&["isolation-level"], &isolation),
     ];
-    for (names, reason) in refused {
-        let is_given = |name: &&&str| args.value_source(name) == Some(ValueSource::CommandLine);
-        if let Some(name) = names.iter().find(is_given) {
-            return Err(format!(
-                "--{name} cannot be used with a share group: {reason}"
-            ));
-        }
+    if let Some((name, _, reason)) = refused.iter().find(|(_, is_given, _)| *is_given) {
+        return Err(format!(
+            "--{name} cannot be used with a share group: {reason}"
+        ));
     }
     Ok(())
 }

@@ -6,42 +6,43 @@
 use chronik_client::lag::Positions;
 use chronik_types::ErrorCode;
 use chronik_types::words::shell_word;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::super::output::{self, table};
 use super::super::{Outcome, cluster};
-use super::{json_flag, name, parse_scope};
-use crate::args::{flag, option, value};
+use super::{json_flag, parse_scope};
+use crate::args::{args_of, parsed};
 use crate::failure;
 use crate::guard::{self, Loss};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Group ID; no member may be subscribed to the topic
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Topic whose offsets to delete, optionally only those of the listed partitions
+    #[arg(long, value_name = "TOPIC[:PARTITION,...]")]
+    topic: String,
+    /// Show the offsets, and delete nothing
+    #[arg(long)]
+    dry_run: bool,
+}
 
 pub(super) fn command() -> Command {
     Command::new("delete-offsets")
         .about("Delete a group's committed offsets for one topic")
         .after_help("Example: chronik group delete-offsets billing --topic old-orders")
-        .arg(
-            Arg::new("NAME")
-                .required(true)
-                .help("Group ID; no member may be subscribed to the topic"),
-        )
-        .arg(
-            option(
-                "topic",
-                "TOPIC[:PARTITION,...]",
-                "Topic whose offsets to delete, optionally only those of the listed partitions",
-            )
-            .required(true),
-        )
-        .arg(flag("dry-run", "Show the offsets, and delete nothing"))
+        .args(args_of::<Options>())
         .arg(crate::confirm::yes_flag())
         .arg(json_flag())
         .arg(cluster::bootstrap())
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let group = name(args);
-    let scope: String = value(args, "topic");
+    let options: Options = parsed(args);
+    let group = options.name.clone();
+    let scope = options.topic.clone();
     let (topic, chosen) = parse_scope(&scope)?;
     let client = cluster::connect(args).await?;
     let described = client.describe_group(&group).await;
@@ -66,7 +67,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             shell_word(&group)
         )));
     }
-    let is_dry_run = args.get_flag("dry-run");
+    let is_dry_run = options.dry_run;
     if !is_dry_run {
         let mut effects = vec![format!(
             "this deletes the offsets of group {group} for {scope}"

@@ -14,32 +14,38 @@ use chronik_findings::{Finding, code};
 use chronik_io::ExitCode;
 use chronik_types::words::shell_word;
 use chronik_types::{CollectBTree, Offset};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
-use super::super::output::{Output, printable, table};
+use super::super::output::{self, Output, printable, table};
 use super::super::{Failure, Outcome, cluster};
-use super::{RESPONSE_TIMEOUT, json_flag, missing, name};
+use super::{RESPONSE_TIMEOUT, json_flag, missing};
+use crate::args::{args_of, parsed};
 use crate::json;
 use crate::time::rfc3339;
 use cluster::explain;
 
+#[derive(clap::Args)]
+struct Options {
+    /// Group ID
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Show only the state
+    #[arg(long)]
+    state: bool,
+    /// Show only the state and the members
+    #[arg(long)]
+    members: bool,
+    /// Show the state, the members and recent events: joins, leaves, session timeouts and the reason for each rebalance
+    #[arg(long)]
+    events: bool,
+}
+
 pub(super) fn command() -> Command {
-    let part = |name: &'static str, help: &'static str| {
-        Arg::new(name)
-            .long(name)
-            .action(ArgAction::SetTrue)
-            .help(help)
-    };
     Command::new("describe")
-        .about("Show a group's state, members, committed offsets, consumer lag and rebalance history")
-        .arg(Arg::new("NAME").required(true).help("Group ID"))
-        .arg(part("state", "Show only the state"))
-        .arg(part("members", "Show only the state and the members"))
-        .arg(part(
-            "events",
-            "Show the state, the members and recent events: joins, leaves, session timeouts and the reason for each \
-             rebalance",
-        ))
+        .about(
+            "Show a group's state, members, committed offsets, consumer lag and rebalance history",
+        )
+        .args(args_of::<Options>())
         .arg(json_flag())
         .arg(cluster::bootstrap())
 }
@@ -55,7 +61,8 @@ struct Shown<'a> {
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let group = name(args);
+    let options: Options = parsed(args);
+    let group = options.name.clone();
     let client = cluster::connect(args).await?;
     let described = client.describe_group(&group).await.map_err(explain)?;
     let positions = client.group_positions(&described).await.map_err(explain)?;
@@ -69,8 +76,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             expired.map_or_else(|| missing(&group), Finding::line),
         ));
     }
-    let [state, with_members, with_events] =
-        ["state", "members", "events"].map(|part| args.get_flag(part));
+    let [state, with_members, with_events] = [options.state, options.members, options.events];
     let is_whole = !(state || with_members || with_events);
     let mut shown = Shown {
         insight: GroupInsight::default(),
@@ -99,7 +105,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         .findings
         .extend(shown.delivery.as_ref().and_then(ShareDelivery::finding));
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&as_json(&described, &shown))?;
     } else {
         print(&mut out, &described, &shown)?;

@@ -9,21 +9,45 @@ use chronik_protocol::FailedRange;
 use chronik_records::Encoding;
 use chronik_records::time::{parse_time, rfc3339};
 use chronik_types::words::{counted, shell_word};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::{json_flag, missing, name, parse_scope};
-use crate::args::{flag, option, value};
-use crate::consume::selection::{Selection, encoding_option, filter_option};
+use super::{json_flag, missing, parse_scope};
+use crate::args::{arg_of, args_of, parsed, with_help};
+use crate::consume::selection::{Contents, Selection};
 use crate::guard::{self, Loss};
-use crate::output::{Output, note, table};
+use crate::output::{self, Output, note, table};
 use crate::{Failure, Outcome, cluster, failure, usage};
 
 /// The most characters of a key that are shown.
 const KEY_CHARS_MAX: usize = 200;
 
+#[derive(clap::Args)]
+pub(super) struct RetryOptions {
+    /// Take back a retry: its jobs that have not run yet count as failed again
+    #[arg(long)]
+    pub(super) cancel: bool,
+}
+
+#[derive(clap::Args)]
+struct ListOptions {
+    /// List only the failed jobs
+    #[arg(long)]
+    failed: bool,
+    /// List at most this many jobs
+    #[arg(long, value_name = "N", default_value = "1000")]
+    count: usize,
+}
+
+#[derive(clap::Args)]
+struct DryRunFlag {
+    /// Count the jobs, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
 pub(super) fn commands() -> [Command; 3] {
-    let dry_run = || flag("dry-run", "Count the jobs, and change nothing");
+    let dry_run = || arg_of::<DryRunFlag>();
     [
         with_selection(Command::new("jobs"))
             .about("List the unfinished and failed jobs of a share group")
@@ -31,16 +55,11 @@ pub(super) fn commands() -> [Command; 3] {
                 "Without --failed, --key and --filter search the whole topic, and list done jobs too.\n\n\
                  Examples:\n  chronik group jobs billing --failed\n  chronik group jobs billing --key 4711",
             )
-            .arg(flag("failed", "List only the failed jobs"))
-            .arg(
-                option("count", "N", "List at most this many jobs")
-                    .default_value("1000")
-                    .value_parser(clap::value_parser!(usize)),
-            ),
+            .args(args_of::<ListOptions>()),
         with_selection(Command::new("retry"))
             .about("Deliver the failed jobs of a share group again, to that group alone")
             .after_help("Example: chronik group retry billing --filter 'country = \"CH\"'")
-            .arg(flag("cancel", "Take back a retry: its jobs that have not run yet count as failed again"))
+            .args(args_of::<RetryOptions>())
             .arg(dry_run()),
         with_selection(Command::new("discard"))
             .about("Give up the failed jobs of a share group; their records stay in the topic")
@@ -50,49 +69,44 @@ pub(super) fn commands() -> [Command; 3] {
     ]
 }
 
+fn time(text: &str) -> Result<i64, String> {
+    parse_time(text, Clock::real().wall().as_millis())
+}
+
+#[derive(clap::Args)]
+struct SelectionOptions {
+    /// Group ID
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Only the jobs of this topic, or of these partitions
+    #[arg(long, value_name = "TOPIC[:PARTITION,...]")]
+    topic: Option<String>,
+    /// Only the job at this offset
+    #[arg(long, value_name = "N", requires = "topic", value_parser = clap::value_parser!(i64).range(0..))]
+    offset: Option<i64>,
+    /// Only the jobs that failed before this time, such as -30d or 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
+    before: Option<i64>,
+    /// Only the jobs that failed at this time or later
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
+    since: Option<i64>,
+}
+
 fn with_selection(command: Command) -> Command {
-    let time = |name, help| {
-        option(name, "TIME", help)
-            .allow_hyphen_values(true)
-            .value_parser(|text: &str| parse_time(text, Clock::real().wall().as_millis()))
-    };
-    command.args([
-        Arg::new("NAME").required(true).help("Group ID"),
-        option(
-            "topic",
-            "TOPIC[:PARTITION,...]",
-            "Only the jobs of this topic, or of these partitions",
-        ),
-        option("offset", "N", "Only the job at this offset")
-            .requires("topic")
-            .value_parser(clap::value_parser!(i64).range(0..)),
-        option("key", "TEXT", "Only the jobs with this key"),
-        filter_option("Only the jobs whose fields match, such as 'country = \"CH\"'"),
-        option(
-            "search",
-            "TEXT",
-            "Only the jobs with this text in their key, value or headers, in any case",
-        )
-        .allow_hyphen_values(true),
-        time(
-            "before",
-            "Only the jobs that failed before this time, such as -30d or 2026-01-31T12:00:00Z",
-        ),
-        time("since", "Only the jobs that failed at this time or later"),
-        flag(
-            "no-decode",
-            "Filter and search the bytes, even if they have a schema id",
-        ),
-        encoding_option("key-format", "How filters read keys [default: auto]"),
-        encoding_option("value-format", "How filters read values [default: auto]"),
-        json_flag(),
-        cluster::bootstrap(),
-    ])
+    let contents = with_help::<Contents>(&[
+        "Only the jobs whose fields match, such as 'country = \"CH\"'",
+        "Only the jobs with this text in their key, value or headers, in any case",
+        "Only the jobs with this key",
+    ]);
+    command
+        .args(args_of::<SelectionOptions>())
+        .args(contents)
+        .args([json_flag(), cluster::bootstrap()])
 }
 
 /// The jobs that the options select.
-struct Jobs<'a> {
-    args: &'a ArgMatches,
+struct Jobs {
+    options: SelectionOptions,
     client: Client,
     group: String,
     has_members: bool,
@@ -100,11 +114,13 @@ struct Jobs<'a> {
     selection: Selection,
 }
 
-impl<'a> Jobs<'a> {
-    async fn open(args: &'a ArgMatches, scope: JobScope) -> Result<Self, Failure> {
-        let group = name(args);
-        let chosen = args
-            .get_one::<String>("topic")
+impl Jobs {
+    async fn open(args: &ArgMatches, scope: JobScope) -> Result<Self, Failure> {
+        let options: SelectionOptions = parsed(args);
+        let group = options.name.clone();
+        let chosen = options
+            .topic
+            .as_ref()
             .map(|text| parse_scope(text))
             .transpose()?;
         let target = cluster::target(args)?;
@@ -133,7 +149,7 @@ impl<'a> Jobs<'a> {
             if partitions.is_empty() {
                 return Err(failure(format!(
                     "group {group} has not read {}: `chronik group describe {}` lists its partitions",
-                    value::<String>(args, "topic"),
+                    options.topic.unwrap_or_default(),
                     shell_word(&group)
                 )));
             }
@@ -148,7 +164,7 @@ impl<'a> Jobs<'a> {
         let mut selection = Selection::new(args);
         selection.decode_for_matching(args, target);
         Ok(Self {
-            args,
+            options,
             client,
             group,
             has_members: !described.members.is_empty(),
@@ -166,13 +182,17 @@ impl<'a> Jobs<'a> {
         let reader =
             JobReader::open(&self.client, &self.group, partition, scope, has_records).await;
         let mut reader = reader.map_err(cluster::explain)?;
-        reader.start_at(self.args.get_one("offset").copied().unwrap_or(0));
+        reader.start_at(self.options.offset.unwrap_or(0));
         Ok(reader)
     }
 
     async fn next(&mut self, reader: &mut JobReader) -> Result<Option<Job>, Failure> {
-        let [offset, before, since] =
-            ["offset", "before", "since"].map(|id| self.args.get_one::<i64>(id).copied());
+        let SelectionOptions {
+            offset,
+            before,
+            since,
+            ..
+        } = self.options;
         while let Some(job) = reader.next().await.map_err(cluster::explain)? {
             if offset.is_some_and(|offset| job.offset > offset) {
                 break;
@@ -205,15 +225,18 @@ impl<'a> Jobs<'a> {
 }
 
 pub(super) async fn list(args: &ArgMatches) -> Outcome {
-    let has_any = |ids: &[&str]| ids.iter().any(|id| args.contains_id(id));
-    let scope = if args.get_flag("failed") || has_any(&["before", "since"]) {
+    let options: ListOptions = parsed(args);
+    let selection: SelectionOptions = parsed(args);
+    let has_time = selection.before.is_some() || selection.since.is_some();
+    let has_search = selection.offset.is_some() || parsed::<Contents>(args).selects();
+    let scope = if options.failed || has_time {
         JobScope::Failed
-    } else if has_any(&["key", "filter", "search", "offset"]) {
+    } else if has_search {
         JobScope::All
     } else {
         JobScope::Open
     };
-    let count_max: usize = value(args, "count");
+    let count_max = options.count;
     let mut jobs = Jobs::open(args, scope).await?;
     let mut found = Vec::new();
     for partition in std::mem::take(&mut jobs.partitions) {
@@ -228,16 +251,12 @@ pub(super) async fn list(args: &ArgMatches) -> Outcome {
     let is_complete = found.len() <= count_max;
     found.truncate(count_max);
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&json!({ "group": jobs.group, "jobs": found, "complete": is_complete }))?;
     } else if found.is_empty() && is_complete {
         out.line(match scope {
             JobScope::Open => "no job has failed, and none is in progress",
-            JobScope::Failed
-                if !has_any(&["key", "filter", "search", "offset", "before", "since"]) =>
-            {
-                "no failed jobs"
-            }
+            JobScope::Failed if !has_time && !has_search => "no failed jobs",
             _ => "no job matches",
         })?;
     } else {
@@ -295,13 +314,18 @@ fn as_json((topic, partition): &NamedPartition, job: &Job, has_members: bool) ->
 }
 
 pub(super) async fn change(args: &ArgMatches, action: JobAction) -> Outcome {
-    for id in ["filter", "search"] {
-        if args
-            .get_raw(id)
-            .into_iter()
-            .flatten()
-            .any(|text| text.to_string_lossy().trim().is_empty())
-        {
+    let contents: Contents = parsed(args);
+    for (id, is_empty) in [
+        (
+            "filter",
+            contents.filter.is_some_and(|filter| filter.is_empty()),
+        ),
+        (
+            "search",
+            contents.search.is_some_and(|text| text.trim().is_empty()),
+        ),
+    ] {
+        if is_empty {
             return Err(usage(format!(
                 "--{id} is empty; leave it out to select all failed jobs"
             )));
@@ -331,7 +355,7 @@ pub(super) async fn change(args: &ArgMatches, action: JobAction) -> Outcome {
     jobs.selection.finish();
     let group = &jobs.group;
     let what = format!("{} of group {group}", counted(count, "failed job"));
-    let is_dry_run = args.get_flag("dry-run");
+    let is_dry_run = parsed::<DryRunFlag>(args).dry_run;
     if action == JobAction::Discard && count > 0 && !is_dry_run {
         let undo = Undo::impossible("the group forgets which jobs have failed");
         guard::before_loss(
@@ -355,7 +379,7 @@ pub(super) async fn change(args: &ArgMatches, action: JobAction) -> Outcome {
         })?;
     }
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&json!({ "group": group, "jobs": count, "dry_run": is_dry_run }))?;
     } else {
         out.line(&match (action, is_dry_run) {

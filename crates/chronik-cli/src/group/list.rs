@@ -6,7 +6,7 @@ use chronik_client::{Client, ListedGroup, lag};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::super::output::{Output, note, table};
+use super::super::output::{self, Output, note, table};
 use super::super::{Outcome, cluster};
 use super::{RESPONSE_TIMEOUT, json_flag};
 
@@ -22,7 +22,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let groups = client.list_groups().await.map_err(cluster::explain)?;
     let lags = lags(&client, &groups).await;
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let groups = groups.iter().zip(lags).map(|(group, lag)| {
             json!({
                 "group": group.group,

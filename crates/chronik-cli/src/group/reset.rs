@@ -10,16 +10,44 @@ use chronik_client::lag::NamedPartition;
 use chronik_client::{Client, PlannedOffset, ResetPlan, ResetTarget};
 use chronik_io::{Clock, ExitCode};
 use chronik_types::{CollectBTree, ErrorCode, Offset, Timestamp};
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{ArgGroup, ArgMatches, Command};
 use serde_json::json;
 
-use super::super::output::{Output, note, table};
+use super::super::output::{self, Output, note, table};
 use super::super::time::{parse_time, rfc3339};
 use super::super::{Failure, Outcome, cluster, timestamps};
-use super::{json_flag, name, offsets_file, parse_scope};
-use crate::args::{flag, option};
+use super::{json_flag, offsets_file, parse_scope};
+use crate::args::{args_of, given, parsed};
 use crate::usage;
 use cluster::explain;
+
+#[derive(clap::Args)]
+struct Options {
+    /// Group ID; the group must have no active members
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Topic to reset, optionally only the listed partitions; repeatable
+    #[arg(long, value_name = "TOPIC[:PARTITION,...]")]
+    topic: Vec<String>,
+    /// Reset all partitions for which the group has a committed offset
+    #[arg(long)]
+    all_topics: bool,
+    /// New position: earliest, latest, current, an offset, or a time (2026-11-21T16:00:00Z, -15m)
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    to: Option<String>,
+    /// Shift the committed offsets by N; a negative N rewinds
+    #[arg(long, value_name = "N", allow_hyphen_values = true)]
+    shift_by: Option<i64>,
+    /// Commit the new offsets; without this flag they are only shown
+    #[arg(long)]
+    execute: bool,
+    /// Set the offsets of a CSV file from --export or kafka-consumer-groups
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<String>,
+    /// Print the new offsets as CSV; with --to current, that saves the group's offsets
+    #[arg(long, conflicts_with = "json")]
+    export: bool,
+}
 
 pub(super) fn command() -> Command {
     Command::new("reset-offsets")
@@ -27,54 +55,17 @@ pub(super) fn command() -> Command {
         .after_help(
             "Example: chronik group reset-offsets billing --topic orders --to earliest --execute",
         )
-        .arg(Arg::new("NAME").required(true).help("Group ID; the group must have no active members"))
-        .arg(
-            Arg::new("topic")
-                .long("topic")
-                .value_name("TOPIC[:PARTITION,...]")
-                .action(ArgAction::Append)
-                .help("Topic to reset, optionally only the listed partitions; repeatable"),
-        )
-        .arg(
-            Arg::new("all-topics")
-                .long("all-topics")
-                .action(ArgAction::SetTrue)
-                .help("Reset all partitions for which the group has a committed offset"),
-        )
+        .args(args_of::<Options>())
         .group(
             ArgGroup::new("which")
-                .args(["topic", "all-topics", "from-file"])
+                .args(["topic", "all_topics", "from_file"])
                 .required(true),
-        )
-        .arg(
-            Arg::new("to")
-                .long("to")
-                .value_name("WHERE")
-                .allow_hyphen_values(true)
-                .help("New position: earliest, latest, current, an offset, or a time (2026-11-21T16:00:00Z, -15m)"),
-        )
-        .arg(
-            Arg::new("shift-by")
-                .long("shift-by")
-                .value_name("N")
-                .allow_hyphen_values(true)
-                .value_parser(value_parser!(i64))
-                .help("Shift the committed offsets by N; a negative N rewinds"),
         )
         .group(
             ArgGroup::new("where")
-                .args(["to", "shift-by", "from-file"])
+                .args(["to", "shift_by", "from_file"])
                 .required(true),
         )
-        .arg(
-            Arg::new("execute")
-                .long("execute")
-                .action(ArgAction::SetTrue)
-                .help("Commit the new offsets; without this flag they are only shown"),
-        )
-        .arg(option("from-file", "FILE", "Set the offsets of a CSV file from --export or kafka-consumer-groups"))
-        .arg(flag("export", "Print the new offsets as CSV; with --to current, that saves the group's offsets")
-            .conflicts_with("json"))
         .arg(json_flag())
         .arg(cluster::bootstrap())
 }
@@ -96,21 +87,22 @@ fn parse_target(text: &str, now: i64) -> Result<ResetTarget, String> {
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let group = name(args);
-    if let Some(path) = args.get_one::<String>("from-file") {
+    let options: Options = parsed(args);
+    let group = options.name.clone();
+    if let Some(path) = &options.from_file {
         let offsets = offsets_file::read(path, &group).map_err(usage)?;
         let client = cluster::connect(args).await?;
         let plan = offsets_file::plan(&client, &group, &offsets).await?;
         return finish(args, &client, &group, &plan).await;
     }
-    let target = match (args.get_one("shift-by"), args.get_one::<String>("to")) {
+    let target = match (options.shift_by.as_ref(), options.to.as_ref()) {
         (Some(count), _) => ResetTarget::Shift(*count),
         (None, to) => {
             let to = to.expect("clap requires one of the two");
             parse_target(to, Clock::real().wall().as_millis()).map_err(usage)?
         }
     };
-    let topics = args.get_many::<String>("topic");
+    let topics = given(&options.topic);
     let scope = topics.map(|topics| topics.map(|text| parse_scope(text)).collect());
     let scope: Option<Vec<_>> = scope.transpose()?;
     let client = cluster::connect(args).await?;
@@ -142,6 +134,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 }
 
 async fn finish(args: &ArgMatches, client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
+    let options: Options = parsed(args);
     if plan
         .offsets
         .values()
@@ -149,7 +142,7 @@ async fn finish(args: &ArgMatches, client: &Client, group: &str, plan: &ResetPla
     {
         note_new_group(client, group).await;
     }
-    if args.get_flag("execute") {
+    if options.execute {
         execute(client, group, plan).await?;
     }
     let is_moved = |planned: &chronik_client::PlannedOffset| {
@@ -159,13 +152,13 @@ async fn finish(args: &ArgMatches, client: &Client, group: &str, plan: &ResetPla
     };
     if plan.offsets.values().any(is_moved) {
         let undo = chronik_deletions::Undo::of_offsets(client).await;
-        if args.get_flag("execute") && undo.is_possible {
+        if options.execute && undo.is_possible {
             crate::guard::note_undo(args, &undo, "group", group);
         } else {
             note(&undo.text);
         }
     }
-    if args.get_flag("export") {
+    if options.export {
         return offsets_file::print(plan);
     }
     show(args, plan)
@@ -215,9 +208,9 @@ async fn execute(client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
 }
 
 fn show(args: &ArgMatches, plan: &ResetPlan) -> Outcome {
-    let executed = args.get_flag("execute");
+    let executed = parsed::<Options>(args).execute;
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let rows = plan.offsets.iter().map(|((topic, partition), planned)| {
             json!({
                 "topic": topic,

@@ -10,51 +10,57 @@ use std::time::{Duration, Instant};
 
 use chronik_config::name;
 use chronik_io::text::decode_config;
-use clap::{ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::api::{Api, address};
-use crate::args::{duration, option, value};
+use crate::args::{args_of, duration, parsed};
 use crate::output::{json_flag, note, result};
 use crate::{Failure, Outcome, failure, text_file, usage};
 
 const POLL: Duration = Duration::from_secs(1);
 
+#[derive(clap::Args)]
+struct Options {
+    /// The TOML file that all pods share, without tables
+    #[arg(long, value_name = "FILE")]
+    from: PathBuf,
+    /// The file to write
+    #[arg(long, value_name = "FILE")]
+    to: PathBuf,
+    /// The Kubernetes node that runs the pod
+    #[arg(long, value_name = "NAME", requires = "rack_label")]
+    node: Option<String>,
+    /// The label of that node that becomes broker.rack
+    #[arg(long, value_name = "LABEL", requires = "node")]
+    rack_label: Option<String>,
+    /// The pod's own Service, of type LoadBalancer or NodePort; its address is advertised for the listener EXTERNAL
+    #[arg(long, value_name = "NAME", requires = "advertise")]
+    service: Option<String>,
+    /// The other advertised listeners
+    #[arg(long, value_name = "LISTENERS", requires = "service")]
+    advertise: Option<String>,
+    /// The external host [default: that of the load balancer]
+    #[arg(long, value_name = "HOST", requires = "service")]
+    host: Option<String>,
+    /// How long to wait for the load balancer's address
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
+    wait: Duration,
+}
+
 pub(super) fn command() -> Command {
-    let file = |name, help| {
-        let option = option(name, "FILE", help).required(true);
-        option.value_parser(value_parser!(PathBuf))
-    };
     Command::new("configure")
         .about("Write a pod's configuration file, with its rack and its external address")
-        .args([
-            file("from", "The TOML file that all pods share, without tables"),
-            file("to", "The file to write"),
-            option("node", "NAME", "The Kubernetes node that runs the pod").requires("rack-label"),
-            option("rack-label", "LABEL", "The label of that node that becomes broker.rack")
-                .requires("node"),
-            option(
-                "service",
-                "NAME",
-                "The pod's own Service, of type LoadBalancer or NodePort; its address is advertised for the listener \
-                 EXTERNAL",
-            )
-            .requires("advertise"),
-            option("advertise", "LISTENERS", "The other advertised listeners").requires("service"),
-            option("host", "HOST", "The external host [default: that of the load balancer]")
-                .requires("service"),
-            option("wait", "DURATION", "How long to wait for the load balancer's address")
-                .default_value("2m")
-                .value_parser(duration),
-            json_flag(),
-        ])
+        .args(args_of::<Options>())
+        .arg(json_flag())
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let api = Api::of_this_pod()?;
-    let text = |name: &str| args.get_one::<String>(name).map(String::as_str);
+
     let mut settings = BTreeMap::new();
-    if let Some((name, label)) = text("node").zip(text("rack-label")) {
+    if let Some((name, label)) = options.node.as_deref().zip(options.rack_label.as_deref()) {
         let node = api.get(&format!("nodes/{name}")).await?;
         let rack = node["metadata"]["labels"][label].as_str();
         let rack = rack.filter(|rack| !rack.is_empty()).ok_or_else(|| {
@@ -64,13 +70,14 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         })?;
         settings.insert(name::BROKER_RACK, rack.to_owned());
     }
-    if let Some((service, others)) = text("service").zip(text("advertise")) {
-        let external = wait_for_address(&api, service, text("host"), value(args, "wait")).await?;
+    if let Some((service, others)) = options.service.as_deref().zip(options.advertise.as_deref()) {
+        let external =
+            wait_for_address(&api, service, options.host.as_deref(), options.wait).await?;
         let listeners = format!("{others},EXTERNAL://{external}");
         settings.insert(name::ADVERTISED_LISTENERS, listeners);
     }
-    let from: PathBuf = value(args, "from");
-    let to: PathBuf = value(args, "to");
+    let from = options.from.clone();
+    let to = options.to.clone();
     let shared = text_file::read(from, decode_config).map_err(usage)?;
     // Quote names and values as JSON strings, which are also valid TOML strings.
     let lines = settings.iter();

@@ -3,34 +3,39 @@
 //! The claims are patched directly, because a `StatefulSet`'s volume claim template is immutable. Out of scope: waiting
 //! for the storage driver, which reports its progress in the claim's events.
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::api::Api;
-use crate::args::{option, value};
+use crate::args::{args_of, parsed};
 use crate::output::{json_flag, note, result};
 use crate::{Outcome, failure};
+
+#[derive(clap::Args)]
+struct Options {
+    /// The new size, such as 50Gi
+    #[arg(long, value_name = "QUANTITY")]
+    size: String,
+    /// The names of the claims
+    #[arg(value_name = "CLAIM", required = true, num_args = 1..)]
+    claim: Vec<String>,
+}
 
 pub(super) fn command() -> Command {
     Command::new("grow-volumes")
         .about("Request a larger size for PersistentVolumeClaims in the pod's namespace")
-        .arg(option("size", "QUANTITY", "The new size, such as 50Gi").required(true))
-        .arg(
-            Arg::new("CLAIM")
-                .required(true)
-                .num_args(1..)
-                .help("The names of the claims"),
-        )
+        .args(args_of::<Options>())
         .arg(json_flag())
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let api = Api::of_this_pod()?;
-    let size: String = value(args, "size");
+    let size = options.size.clone();
     let patch = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
     let mut grown = Vec::new();
     let mut failed = Vec::new();
-    for claim in args.get_many::<String>("CLAIM").into_iter().flatten() {
+    for claim in options.claim.iter() {
         let path = api.namespaced("persistentvolumeclaims", claim);
         match api.patch(&path, &patch).await {
             Ok(_) => grown.push(claim.as_str()),

@@ -8,26 +8,28 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{Operation, ReplicatedTopic};
 use chronik_types::{CollectBTree, NodeId};
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 
+use crate::args::{args_of, parsed};
 use crate::cluster::operate::{self, Mode};
 use crate::cluster::{self, explain};
-use crate::output::{json_flag, note};
+use crate::output::{self, json_flag, note};
 use crate::{Outcome, failure};
 
 /// The maximum number of topics that the error message names.
 const NAMED_MAX: usize = 5;
 
+#[derive(clap::Args)]
+struct Options {
+    /// The IDs of the nodes
+    #[arg(value_name = "NODE", required = true, num_args = 1.., value_parser = value_parser!(i32).range(0..))]
+    node: Vec<i32>,
+}
+
 pub(super) fn command() -> Command {
     Command::new("remove-nodes")
         .about("Remove the given nodes one at a time before a scale-down, skipping non-members")
-        .arg(
-            Arg::new("NODE")
-                .required(true)
-                .num_args(1..)
-                .value_parser(value_parser!(i32).range(0..))
-                .help("The IDs of the nodes"),
-        )
+        .args(args_of::<Options>())
         .args([
             json_flag().help("Print one line of JSON for each removal"),
             cluster::bootstrap(),
@@ -35,7 +37,8 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let ids = args.get_many::<i32>("NODE").into_iter().flatten();
+    let options: Options = parsed(args);
+    let ids = options.node.iter();
     let named: BTreeSet<NodeId> = ids.copied().map(NodeId::new).collect_btree();
     let client = cluster::connect(args).await?;
     let members = client.describe_operations(false).await.map_err(explain)?;
@@ -51,7 +54,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     // Removes one node at a time, because the controller rejects a second removal while replicas are moving.
     for id in leaving.into_iter().rev() {
         let removal = Operation::RemoveNode(id);
-        let as_json = args.get_flag("json");
+        let as_json = output::is_json(args);
         operate::run(&client, &removal, Mode::Wait(None), as_json).await?;
     }
     Ok(())

@@ -8,38 +8,43 @@ use std::process::{self, Stdio};
 use std::time::{Duration, Instant};
 
 use chronik_io::ExitCode;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use crate::args::{duration, option, value};
+use crate::args::{args_of, duration, parsed};
 use crate::output::{json_flag, note, result};
 use crate::{Outcome, failure, usage};
 
 const PAUSE: Duration = Duration::from_secs(2);
 
+/// The arguments of one command.
+type Words = Vec<String>;
+
+#[derive(clap::Args)]
+struct RetryOptions {
+    /// The arguments of a command, as a JSON array of strings
+    #[arg(value_name = "COMMAND", required = true, num_args = 1..)]
+    #[arg(value_parser = |text: &str| serde_json::from_str::<Vec<String>>(text))]
+    command: Vec<Words>,
+    /// Stop retrying after this long
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
+    wait: Duration,
+}
+
 pub(super) fn command() -> Command {
     Command::new("retry")
         .about("Run chronik commands in order, and repeat each while it exits with 1")
-        .args([
-            Arg::new("COMMAND")
-                .required(true)
-                .num_args(1..)
-                .value_parser(|text: &str| serde_json::from_str::<Vec<String>>(text))
-                .help("The arguments of a command, as a JSON array of strings"),
-            option("wait", "DURATION", "Stop retrying after this long")
-                .default_value("10m")
-                .value_parser(duration),
-            json_flag(),
-        ])
+        .args(args_of::<RetryOptions>())
+        .arg(json_flag())
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let limit: Duration = value(args, "wait");
+    let options: RetryOptions = parsed(args);
+    let limit = options.wait;
     let started = Instant::now();
     let cannot_run = |error| failure(format!("cannot run chronik: {error}"));
     let program = std::env::current_exe().map_err(cannot_run)?;
-    let commands = args.get_many::<Vec<String>>("COMMAND");
-    let commands: Vec<_> = commands.into_iter().flatten().collect();
+    let commands: Vec<_> = options.command.iter().collect();
     for words in &commands {
         let shown = format!("chronik {}", words.join(" "));
         note(&shown);

@@ -4,10 +4,19 @@ use std::path::Path;
 
 use chronik_io::{Env, ExitCode};
 use chronik_log::{LogManager, LogManagerOptions};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde::Serialize;
 
 use super::{Failure, Outcome, Output, json_flag};
+use crate::args::{args_of, parsed};
+use crate::output;
+
+#[derive(clap::Args)]
+struct Options {
+    /// The node's data directory
+    #[arg(value_name = "DATA_DIR")]
+    data_dir: String,
+}
 
 pub(super) fn command() -> Command {
     Command::new("salvage")
@@ -17,7 +26,7 @@ pub(super) fn command() -> Command {
                      the first bad batch of its last segments, and new records skip the lost offsets. If the \
                      node has a backup, its next start first appends the records that the backup has. Intact logs \
                      stay as they are.")
-        .arg(Arg::new("DATA_DIR").required(true).help("The node's data directory"))
+        .args(args_of::<Options>())
         .arg(json_flag())
 }
 
@@ -37,14 +46,13 @@ struct SalvagedLog {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let dir: &String = args
-        .get_one("DATA_DIR")
-        .expect("clap requires the directory");
+    let flags: Options = parsed(args);
+    let dir = &flags.data_dir;
     let failed = |why: String| Failure::new(ExitCode::DataDirectory, format!("{dir}: {why}"));
     let runtime = tokio::runtime::Runtime::new().map_err(|error| failed(error.to_string()))?;
     let report = runtime.block_on(salvage(Path::new(dir))).map_err(failed)?;
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         out.json(&serde_json::json!(report))?;
     } else {
         for SalvagedLog {

@@ -28,13 +28,13 @@ pub(crate) struct Console {
 }
 
 impl Console {
-    pub(crate) fn new(args: &ArgMatches) -> Self {
+    pub(crate) fn new(args: &ArgMatches, is_service: bool) -> Self {
         Self {
             progress: ProgressLine::new(args),
             shown: RefCell::default(),
             warnings: RefCell::default(),
             metrics: Metrics::default(),
-            is_service: args.try_get_one("service").ok().flatten() == Some(&true),
+            is_service,
             reminded_at: Cell::default(),
         }
     }

@@ -1,5 +1,7 @@
 //! `chronik migrate copy`.
 
+use std::time::Duration;
+
 use chronik_import::{
     CopyOptions, CopyReport, CopyRun, Migration, Observer, StoppedPartition, Until,
 };
@@ -7,11 +9,42 @@ use chronik_types::words::{counted, some_of};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
+use super::RateFlag;
+use super::ReplicationFactorFlag;
 use super::{Console, explain, rate_option, replicas_option, selection};
-use crate::args::{flag, option, positive_duration, value};
+use crate::args::{args_of, parsed, positive_duration};
 use crate::output::{self, size};
 use crate::signals::Signals;
 use crate::{Outcome, failure, open_target};
+
+#[derive(clap::Args)]
+pub(super) struct Options {
+    /// End when the copy has what the source had at the start
+    #[arg(long)]
+    pub(super) once: bool,
+    /// Run under a supervisor: log faults instead of progress, skip topics that cannot be copied, and do nothing once
+    /// all copies are promoted
+    #[arg(long, conflicts_with = "once")]
+    pub(super) service: bool,
+    /// How often to copy the groups' offsets, and to look for new topics and partitions
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = positive_duration)]
+    pub(super) interval: Duration,
+    /// Do not copy the groups' offsets
+    #[arg(long)]
+    pub(super) no_groups: bool,
+    /// Also copy the start offsets of share groups
+    #[arg(long, conflicts_with = "no_groups")]
+    pub(super) share_groups: bool,
+    /// Also copy all ACLs of the source, before any record
+    #[arg(long)]
+    pub(super) acls: bool,
+    /// Also copy all client quotas of the source
+    #[arg(long)]
+    pub(super) quotas: bool,
+    /// Serve Prometheus metrics at /metrics on this address, without a login
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(super) metrics: Option<String>,
+}
 
 pub(super) fn command() -> Command {
     Command::new("copy")
@@ -23,23 +56,11 @@ pub(super) fn command() -> Command {
              Exit codes: 0 it has caught up, was stopped, or the topics were promoted; 1 a partition has stopped, or \
              another error.",
         )
+        .args(args_of::<Options>())
         .args([
-            flag("once", "End when the copy has what the source had at the start"),
-            flag("service", "Run under a supervisor: log faults instead of progress, skip topics that cannot be \
-                             copied, and do nothing once all copies are promoted")
-                .conflicts_with("once"),
             replicas_option(),
             rate_option("The most bytes to fetch in a second, such as 50MB [default: no limit]"),
-            option("interval", "DURATION", "How often to copy the groups' offsets, and to look for new topics and \
-                                            partitions")
-                .default_value("5s")
-                .value_parser(positive_duration),
-            flag("no-groups", "Do not copy the groups' offsets"),
-            flag("share-groups", "Also copy the start offsets of share groups").conflicts_with("no-groups"),
-            flag("acls", "Also copy all ACLs of the source, before any record"),
             open_target::allowing_flag(),
-            flag("quotas", "Also copy all client quotas of the source"),
-            option("metrics", "HOST:PORT", "Serve Prometheus metrics at /metrics on this address, without a login"),
         ])
 }
 
@@ -48,22 +69,23 @@ pub(super) async fn run(
     migration: &Migration<'_>,
     console: &Console,
 ) -> Outcome {
+    let flags: Options = parsed(args);
     let options = CopyOptions {
-        replication_factor: args.get_one("replication-factor").copied(),
-        until: if args.get_flag("once") {
+        replication_factor: parsed::<ReplicationFactorFlag>(args).replication_factor,
+        until: if flags.once {
             Until::CaughtUp
         } else {
             Until::Promoted
         },
-        is_service: args.get_flag("service"),
-        rate: args.get_one("rate").copied(),
-        interval: value(args, "interval"),
-        brings_groups: !args.get_flag("no-groups"),
-        brings_share_groups: args.get_flag("share-groups"),
-        brings_acls: args.get_flag("acls"),
-        brings_quotas: args.get_flag("quotas"),
+        is_service: flags.service,
+        rate: parsed::<RateFlag>(args).rate,
+        interval: flags.interval,
+        brings_groups: !flags.no_groups,
+        brings_share_groups: flags.share_groups,
+        brings_acls: flags.acls,
+        brings_quotas: flags.quotas,
     };
-    if let Some(address) = args.get_one::<String>("metrics") {
+    if let Some(address) = &flags.metrics {
         console.metrics.serve(address).await?;
     }
     let (source, target) = migration.clients();

@@ -3,15 +3,15 @@
 use chronik_client::ClientOptions;
 use chronik_import::{Finding, MovePlan, PlanOptions};
 use chronik_types::words::{counted, some_of, span};
-use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
+use super::RateFlag;
+use super::ReplicationFactorFlag;
 use super::{
     connect_source, explain, findings_json, rate_option, replicas_option, selection, source,
 };
-use crate::args::value;
-use crate::connection::settings::BOOTSTRAP;
+use crate::args::parsed;
 use crate::output::{self, printable, size, table};
 use crate::{Outcome, cluster, failure};
 
@@ -31,16 +31,16 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let source = source(args)?.expect("clap requires --from");
+    let source = source(&parsed(args))?.expect("clap requires --from");
     let target = cluster::target(args)?;
     let options = PlanOptions {
-        replication_factor: args.get_one("replication-factor").copied(),
-        rate: value(args, "rate"),
+        replication_factor: parsed::<ReplicationFactorFlag>(args).replication_factor,
+        rate: parsed::<RateFlag>(args).rate.expect("clap has a default"),
     };
     cluster::run(async {
         let source = connect_source(&source).await?;
-        let is_named = target.addresses != [cluster::DEFAULT_ADDRESS]
-            || args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
+        let is_named =
+            target.addresses != [cluster::DEFAULT_ADDRESS] || crate::connection::has_address(args);
         // If the user named no target, the default address is only a guess. Plan without a target if no broker listens
         // there, or if the broker there belongs to the source cluster.
         let target = match cluster::connect_to(&target, ClientOptions::default()).await {

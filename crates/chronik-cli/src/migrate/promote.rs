@@ -9,12 +9,27 @@ use chronik_types::words::{counted, some_of, span};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
+use super::ReplicationFactorFlag;
 use super::{
     Console, explain, findings_json, quiet_args, quiet_options, replicas_option, selection,
 };
-use crate::args::flag;
+use crate::args::{args_of, parsed};
+use crate::confirm::YesFlag;
 use crate::output::{self, note, table};
 use crate::{Outcome, cluster, confirm};
+
+#[derive(clap::Args)]
+pub(super) struct Options {
+    /// Do not compare compacted topics and retention settings first
+    #[arg(long)]
+    pub(super) no_verify: bool,
+    /// Do not copy the transactional ids, which a Flink job needs to resume
+    #[arg(long)]
+    pub(super) no_transactions: bool,
+    /// Promote the copies as they are, without the source. What was not copied is lost
+    #[arg(long)]
+    pub(super) force: bool,
+}
 
 pub(super) fn command() -> Command {
     Command::new("promote")
@@ -30,13 +45,8 @@ pub(super) fn command() -> Command {
             "How long the source must be without writes and commits",
             "Neither wait for the source's groups nor bring their offsets",
         ))
-        .args([
-            flag("no-verify", "Do not compare compacted topics and retention settings first"),
-            flag("no-transactions", "Do not copy the transactional ids, which a Flink job needs to resume"),
-            replicas_option(),
-            flag("force", "Promote the copies as they are, without the source. What was not copied is lost"),
-            confirm::yes_flag(),
-        ])
+        .args(args_of::<Options>())
+        .args([replicas_option(), confirm::yes_flag()])
 }
 
 fn already_promoted(earlier: &[String]) -> Option<String> {
@@ -48,11 +58,12 @@ pub(super) async fn run(
     migration: &Migration<'_>,
     console: &Console,
 ) -> Outcome {
+    let flags: Options = parsed(args);
     let options = PromoteOptions {
-        replication_factor: args.get_one("replication-factor").copied(),
+        replication_factor: parsed::<ReplicationFactorFlag>(args).replication_factor,
         quiet: quiet_options(args),
-        verifies: !args.get_flag("no-verify"),
-        brings_transactions: !args.get_flag("no-transactions"),
+        verifies: !flags.no_verify,
+        brings_transactions: !flags.no_transactions,
     };
     let promoted = migration.promote(&selection(args), options).await;
     let promoted = promoted.map_err(explain)?;
@@ -85,7 +96,7 @@ pub(super) fn force(args: &ArgMatches) -> Outcome {
         for warning in &warnings {
             note(&format!("warning: {warning}"));
         }
-        match (forced.topics.is_empty(), args.get_flag("yes")) {
+        match (forced.topics.is_empty(), parsed::<YesFlag>(args).yes) {
             (true, _) => {}
             (false, true) => note(&losses(&forced)),
             (false, false) => confirm::confirm(&losses(&forced), "promote")?,

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::promote::{stalest, time_and_age};
 use super::{connect_source, explain, findings_json, selection, source};
+use crate::args::parsed;
 use crate::output::{self, printable, table};
 use crate::{Outcome, cluster};
 
@@ -34,7 +35,7 @@ const fn name(state: TopicState) -> &'static str {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let source = source(args)?;
+    let source = source(&parsed(args))?;
     let target = cluster::target(args)?;
     cluster::run(async {
         let standby = Standby::new(cluster::connect_to(&target, ClientOptions::default()).await?);

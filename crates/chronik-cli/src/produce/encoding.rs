@@ -4,57 +4,45 @@ use bytes::Bytes;
 use chronik_records::json_line::{Encode, Encoders, InputRecord};
 use chronik_registry_client::Encoder;
 use clap::builder::NonEmptyStringValueParser;
-use clap::parser::ValueSource;
-use clap::{Arg, ArgGroup, ArgMatches, Command};
+use clap::{ArgGroup, ArgMatches, Command};
 
-use crate::args::{flag, option};
+use crate::args::{args_of, parsed};
 use crate::connection::Target;
 use crate::connection::registry::explain;
-use crate::output::note;
-use crate::schema::version_option;
+use crate::connection::{is_on_command_line, settings};
+use crate::output::{self, note};
+use crate::schema::{VersionNumber, parse_version};
 use crate::{Failure, usage};
 
+#[derive(clap::Args)]
+struct Options {
+    /// Read each value as JSON, and encode it with the schema of the subject TOPIC-value
+    #[arg(long)]
+    encode: bool,
+    /// As --encode, with the schema of this subject
+    #[arg(long, value_name = "SUBJECT", value_parser = NonEmptyStringValueParser::new())]
+    value_subject: Option<String>,
+    /// Version of the values' subject [default: latest]
+    #[arg(long, value_name = "N", value_parser = parse_version, requires = "encoded")]
+    value_version: Option<VersionNumber>,
+    /// Protobuf message of the values [default: the schema's first]
+    #[arg(long, value_name = "NAME", requires = "encoded")]
+    value_message: Option<String>,
+    /// Read each key as JSON, and encode it with the schema of this subject; a string needs no quotes
+    #[arg(long, value_name = "SUBJECT", value_parser = NonEmptyStringValueParser::new())]
+    key_subject: Option<String>,
+    /// Version of the keys' subject [default: latest]
+    #[arg(long, value_name = "N", value_parser = parse_version, requires = "key_subject")]
+    key_version: Option<VersionNumber>,
+    /// Protobuf message of the keys [default: the schema's first]
+    #[arg(long, value_name = "NAME", requires = "key_subject")]
+    key_message: Option<String>,
+}
+
 pub(super) fn with_options(command: Command) -> Command {
-    let subject =
-        |name, help| option(name, "SUBJECT", help).value_parser(NonEmptyStringValueParser::new());
-    let options: [Arg; 7] = [
-        flag(
-            "encode",
-            "Read each value as JSON, and encode it with the schema of the subject TOPIC-value",
-        ),
-        subject(
-            "value-subject",
-            "As --encode, with the schema of this subject",
-        ),
-        version_option(
-            "value-version",
-            "Version of the values' subject [default: latest]",
-        )
-        .requires("encoded"),
-        option(
-            "value-message",
-            "NAME",
-            "Protobuf message of the values [default: the schema's first]",
-        )
-        .requires("encoded"),
-        subject(
-            "key-subject",
-            "Read each key as JSON, and encode it with the schema of this subject; a string needs no quotes",
-        ),
-        version_option(
-            "key-version",
-            "Version of the keys' subject [default: latest]",
-        )
-        .requires("key-subject"),
-        option(
-            "key-message",
-            "NAME",
-            "Protobuf message of the keys [default: the schema's first]",
-        )
-        .requires("key-subject"),
-    ];
+    let options = args_of::<Options>();
     let encoded = ArgGroup::new("encoded")
-        .args(["encode", "value-subject"])
+        .args(["encode", "value_subject"])
         .multiple(true);
     command.args(options).group(encoded)
 }
@@ -71,46 +59,42 @@ impl Encoding {
     pub(super) async fn new(
         args: &ArgMatches,
         topic: &str,
+        has_keys: bool,
         target: &Target,
     ) -> Result<Self, Failure> {
-        let text = |name: &str| args.get_one::<String>(name).cloned();
-        let usual = args.get_flag("encode").then(|| format!("{topic}-value"));
-        let key = text("key-subject");
-        let value = text("value-subject").or(usual);
+        let flags: Options = parsed(args);
+        let usual = flags.encode.then(|| format!("{topic}-value"));
+        let key = flags.key_subject;
+        let value = flags.value_subject.or(usual);
         if key.is_none() && value.is_none() {
-            if args.value_source("registry-url") == Some(ValueSource::CommandLine) {
+            if is_on_command_line(args, settings::REGISTRY_URL) {
                 note(
                     "chronik: warning: nothing is encoded without --encode, --value-subject or --key-subject",
                 );
             }
             return Ok(Self::default());
         }
-        if key.is_some()
-            && !args.get_flag("json")
-            && text("key").or_else(|| text("key-separator")).is_none()
-        {
+        if key.is_some() && !output::is_json(args) && !has_keys {
             return Err(usage(
                 "--key-subject needs keys: pass --key, --key-separator or --json",
             ));
         }
         let registry = &target.registry.connect_beside(target).await?;
-        let encoder = async |part: &str, subject: Option<String>| {
+        let encoder = async |subject: Option<String>,
+                             number: Option<VersionNumber>,
+                             message: Option<String>| {
             let Some(subject) = subject else {
                 return Ok::<_, Failure>(None);
             };
-            let number = args
-                .get_one::<Option<i32>>(&format!("{part}-version"))
-                .copied()
-                .flatten();
-            let message = text(&format!("{part}-message"));
-            let encoder = Encoder::new(registry, &subject, number, message.as_deref()).await;
+            let encoder =
+                Encoder::new(registry, &subject, number.flatten(), message.as_deref()).await;
             let encoder = encoder.map_err(explain)?;
             let encode: Box<Encode<'static>> = Box::new(move |json: &str| encoder.encode(json));
             Ok(Some(encode))
         };
         Ok(Self {
-            key: encoder("key", key).await?,
-            value: encoder("value", value).await?,
+            key: encoder(key, flags.key_version, flags.key_message).await?,
+            value: encoder(value, flags.value_version, flags.value_message).await?,
         })
     }
 

@@ -6,9 +6,17 @@ use chronik_io::store::StoreUrl;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::store::{cluster_url, instance_flag, open_store, url_option};
+use super::store::InstanceCredentialsFlag;
+use super::store::{URL_HELP, cluster_url, instance_flag, open_store, parse_url};
+use crate::args::{args_of, parsed};
 use crate::output::{self, table};
 use crate::{Outcome, cluster, failure};
+
+#[derive(clap::Args)]
+struct Options {
+    #[arg(long, value_name = "URL", help = URL_HELP, value_parser = parse_url, alias = "from")]
+    url: Option<StoreUrl>,
+}
 
 pub(super) fn command() -> Command {
     let command = Command::new("check")
@@ -18,13 +26,15 @@ pub(super) fn command() -> Command {
              chronik remote check --url s3://backups/chronik\n\
              Exit codes: 0 all work; 1 one fails, or another error.",
         )
-        .args([url_option("url").alias("from"), instance_flag()]);
+        .args(args_of::<Options>())
+        .arg(instance_flag());
     cluster::with_json_and_bootstrap(command)
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     cluster::run(async {
-        let url = match args.get_one::<StoreUrl>("url") {
+        let url = match &options.url {
             Some(url) => url.clone(),
             None => {
                 let client =
@@ -37,7 +47,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         if matches!(&url, StoreUrl::Directory(path) if !path.is_dir()) {
             return Err(failure(format!("{url} is no directory on this machine")));
         }
-        let store = open_store(&url, args.get_flag("instance-credentials"));
+        let store = open_store(
+            &url,
+            parsed::<InstanceCredentialsFlag>(args).instance_credentials,
+        );
         let results = chronik_remote::check(&store, Rng::from_entropy().uuid()).await;
         let failed = results
             .iter()

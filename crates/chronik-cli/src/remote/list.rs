@@ -8,8 +8,9 @@ use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::moment::with_age;
-use super::store::{cluster_option, instance_flag, named_store, url_option};
-use crate::args::flag;
+use super::store::ClusterFlag;
+use super::store::{cluster_option, from_option, instance_flag, named_store};
+use crate::args::parsed;
 use crate::migrate::{Console, explain};
 use crate::output::{self, size, table};
 use crate::{Outcome, cluster, failure};
@@ -23,21 +24,21 @@ pub(super) fn command() -> Command {
              Exit codes: 0 listed; 1 a cluster's backup cannot be read, or another error.",
         )
         .args([
-            url_option("from").alias("url"),
+            from_option().alias("url"),
             instance_flag(),
             cluster_option("Only the backup of this cluster"),
-            flag("quiet", "Do not show progress"),
+            crate::progress::quiet_flag(),
         ]);
     cluster::with_json_and_bootstrap(command)
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     cluster::run(Box::pin(async {
-        let console = Console::new(args);
+        let console = Console::new(args, false);
         let (store, _) = named_store(args, None).await?;
         let listed = list_backups(
             &store,
-            args.get_one("cluster").cloned(),
+            parsed::<ClusterFlag>(args).cluster,
             &Clock::real(),
             &console,
         )

@@ -7,21 +7,15 @@ use chronik_io::Clock;
 use chronik_records::time::rfc3339;
 use chronik_types::Timestamp;
 use chronik_types::words::span;
-use clap::{Arg, ArgMatches};
 
-use crate::args::option;
 use crate::output::note;
 use crate::timestamps::parse_time_option;
 use crate::{Failure, usage};
 
-pub(super) fn time_option(name: &'static str, help: &'static str) -> Arg {
-    option(name, "TIME", help).allow_hyphen_values(true)
-}
-
 /// Parses the time option `name`, and prints the absolute time that it resolves to. Returns `None` if the option was
 /// not given.
-pub(super) fn moment(args: &ArgMatches, name: &str) -> Result<Option<Moment>, Failure> {
-    let Some(text) = args.get_one::<String>(name) else {
+pub(super) fn moment(name: &str, text: Option<&str>) -> Result<Option<Moment>, Failure> {
+    let Some(text) = text else {
         return Ok(None);
     };
     let now = Clock::real().wall().as_millis();

@@ -11,19 +11,75 @@ use chronik_records::time::rfc3339;
 use chronik_remote::OnDamage;
 use chronik_types::CollectBTree;
 use chronik_types::words::{counted, some_of};
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use super::moment::{moment, time_option, with_age};
-use super::store::{cluster_option, instance_flag, named_store, url_option};
+use super::moment::{moment, with_age};
+use super::store::{cluster_option, from_option, instance_flag, named_store};
 use super::{damage, list, name_in_use};
-use crate::args::{flag, option};
-use crate::migrate::{self, Console, selection};
+use crate::args::{args_of, parsed};
+use crate::migrate::{self, Console, named_selection};
 use crate::open_target;
 use crate::output::{self, size, table};
 use crate::signals::Signals;
 use crate::topic::parse_config;
 use crate::{Failure, Outcome, cluster, failure, usage};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Topic names, also of deleted topics; or topic ids
+    #[arg(value_name = "TOPIC", num_args = 1.., value_delimiter = ',')]
+    topic: Vec<String>,
+    /// All topics that the cluster had and backed up, with its users, ACLs, quotas and dynamic settings
+    #[arg(long)]
+    all: bool,
+    /// Restore the last upload before this time within the restore window, such as 2026-03-01T12:00:00Z or -2h; UTC
+    /// unless it has a zone
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    at: Option<String>,
+    /// Restore only the records from this time on, such as -6h; compacted topics stay whole
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<String>,
+    /// Restore one topic under this name
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "all")]
+    as_name: Option<String>,
+    /// List what would be restored, and check that its objects are there
+    #[arg(long)]
+    dry_run: bool,
+    /// Replace a topic setting of the backup; repeatable
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_config)]
+    config: Vec<(String, String)>,
+    /// Replicas of the topics [default: as before, as far as there are brokers]
+    #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Restore partitions that have lost records as they were before their Nth loss
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+    generation: Option<u16>,
+    /// Do not set the groups' offsets
+    #[arg(long)]
+    no_groups: bool,
+    /// With --all, do not restore users, ACLs and quotas
+    #[arg(long)]
+    no_security: bool,
+    /// Restore users, ACLs and quotas also with named topics, or after an earlier restore
+    #[arg(long, conflicts_with = "no_security")]
+    security: bool,
+    /// With --all, do not restore the dynamic settings of the cluster and the groups
+    #[arg(long)]
+    no_settings: bool,
+    /// Restore those settings also with named topics, or after an earlier restore
+    #[arg(long, conflicts_with = "no_settings")]
+    settings: bool,
+    /// Restore a partition empty if it was never backed up
+    #[arg(long)]
+    allow_empty: bool,
+    /// Restore although the target's registry has other schemas under the backup's ids
+    #[arg(long)]
+    ignore_schema_ids: bool,
+    /// Skip missing or corrupt objects, restore everything else, and list what is lost
+    #[arg(long)]
+    skip_damaged: bool,
+}
 
 pub(super) fn command() -> Command {
     let command = Command::new("restore")
@@ -36,61 +92,32 @@ pub(super) fn command() -> Command {
              chronik remote restore --from s3://backups/chronik --all --skip-damaged\n\
              Exit codes: 0 the topics take writes, with --skip-damaged also after a listed loss; 1 an error.",
         )
+        .args(args_of::<Options>())
         .args([
-            Arg::new("TOPIC").num_args(1..).value_delimiter(',').help("Topic names, also of deleted topics; or \
-                topic ids"),
-            flag("all", "All topics that the cluster had and backed up, with its users, ACLs, quotas and dynamic \
-                         settings"),
             migrate::exclude_option(),
-            url_option("from"),
+            from_option(),
             instance_flag(),
-            time_option("at", "Restore the last upload before this time within the restore window, such as \
-                               2026-03-01T12:00:00Z or -2h; UTC unless it has a zone"),
-            time_option("since", "Restore only the records from this time on, such as -6h; compacted topics stay \
-                                  whole"),
             cluster_option("The cluster whose backup to read, if the store has several"),
-            option("as", "NAME", "Restore one topic under this name").conflicts_with("all"),
-            flag("dry-run", "List what would be restored, and check that its objects are there"),
-            option("config", "NAME=VALUE", "Replace a topic setting of the backup; repeatable")
-                .action(ArgAction::Append)
-                .value_parser(parse_config),
-            option("replication-factor", "N", "Replicas of the topics [default: as before, as far as there are \
-                brokers]")
-                .value_parser(value_parser!(i16).range(1..)),
-            option("generation", "N", "Restore partitions that have lost records as they were before their Nth loss")
-                .value_parser(value_parser!(u16).range(1..)),
-            flag("no-groups", "Do not set the groups' offsets"),
-            flag("no-security", "With --all, do not restore users, ACLs and quotas"),
             open_target::allowing_flag(),
-            flag("security", "Restore users, ACLs and quotas also with named topics, or after an earlier \
-                              restore").conflicts_with("no-security"),
-            flag("no-settings", "With --all, do not restore the dynamic settings of the cluster and the groups"),
-            flag("settings", "Restore those settings also with named topics, or after an earlier \
-                              restore").conflicts_with("no-settings"),
-            flag("allow-empty", "Restore a partition empty if it was never backed up"),
-            flag("ignore-schema-ids", "Restore although the target's registry has other schemas under the \
-                                       backup's ids"),
-            flag("skip-damaged", "Skip missing or corrupt objects, restore everything else, and list what is lost"),
-            flag("quiet", "Do not show progress"),
+            crate::progress::quiet_flag(),
         ])
-        .group(ArgGroup::new("topics").args(["TOPIC", "all"]).required(true));
+        .group(ArgGroup::new("topics")
+        .args(["topic", "all"]).required(true));
     cluster::with_json_and_bootstrap(command)
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let configs = args
-        .get_many::<(String, String)>("config")
-        .into_iter()
-        .flatten();
-    let at = moment(args, "at")?;
-    let since = moment(args, "since")?;
+    let flags: Options = parsed(args);
+    let configs = flags.config.iter();
+    let at = moment("at", flags.at.as_deref())?;
+    let since = moment("since", flags.since.as_deref())?;
     if at
         .zip(since)
         .is_some_and(|(at, since)| since.time >= at.time)
     {
         return Err(usage("--since must be before --at"));
     }
-    let skips_damage = args.get_flag("skip-damaged");
+    let skips_damage = flags.skip_damaged;
     let source = Source {
         cluster: None,
         at,
@@ -102,20 +129,18 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     };
     let options = RestoreOptions {
         since,
-        selection: selection(args),
-        rename: args.get_one("as").cloned(),
-        generation: args
-            .get_one::<u16>("generation")
-            .map(|number| usize::from(*number)),
-        replication_factor: args.get_one("replication-factor").copied(),
+        selection: named_selection(args, &flags.topic),
+        rename: flags.as_name.clone(),
+        generation: flags.generation.as_ref().map(|number| usize::from(*number)),
+        replication_factor: flags.replication_factor,
         configs: configs.cloned().collect_btree(),
-        brings_groups: !args.get_flag("no-groups"),
-        ignores_schema_ids: args.get_flag("ignore-schema-ids"),
-        allows_empty: skips_damage || args.get_flag("allow-empty"),
+        brings_groups: !flags.no_groups,
+        ignores_schema_ids: flags.ignore_schema_ids,
+        allows_empty: skips_damage || flags.allow_empty,
     };
     cluster::run(Box::pin(async {
         let signals = Signals::install()?;
-        let console = Console::new(args);
+        let console = Console::new(args, false);
         tokio::select! {
             outcome = restore(args, &options, source, &console) => outcome,
             () = signals.wait_for(1) => {
@@ -141,6 +166,7 @@ async fn restore(
     mut source: Source,
     console: &Console,
 ) -> Outcome {
+    let flags: Options = parsed(args);
     let client = cluster::connect_to(&cluster::target(args)?, ClientOptions::default()).await?;
     let (store, named) = named_store(args, Some(&client)).await?;
     source.cluster = named;
@@ -170,24 +196,28 @@ async fn restore(
     let is_first = plan
         .iter()
         .all(|topic| topic.state != TargetState::Restored);
-    let restores = |part: &str, subject: &str| {
-        let is_implied = args.get_flag("all") && !args.get_flag(&format!("no-{part}"));
-        if is_implied && !is_first && !args.get_flag(part) {
+    let restores = |part: &str, [is_wanted, is_refused]: [bool; 2], subject: &str| {
+        let is_implied = flags.all && !is_refused;
+        if is_implied && !is_first && !is_wanted {
             console.warning(&format!(
                 "topics were restored before, so {subject} stay as they are; add --{part} to \
                                       restore the missing ones"
             ));
         }
-        args.get_flag(part) || (is_implied && is_first)
+        is_wanted || (is_implied && is_first)
     };
-    let brings_acls = restores("security", "users, ACLs and quotas");
+    let brings_acls = restores(
+        "security",
+        [flags.security, flags.no_security],
+        "users, ACLs and quotas",
+    );
     let security = if brings_acls {
         restore.plan_security().await.map_err(explain)?
     } else {
         SecurityPlan::default()
     };
     // `--all --no-security` asks for a cluster without the backup's users and ACLs.
-    if !(args.get_flag("all") && args.get_flag("no-security")) {
+    if !(flags.all && flags.no_security) {
         let protections = restore.protections();
         let backed_up = Restrictions {
             needs_login: protections.has(Protection::Logins),
@@ -196,12 +226,16 @@ async fn restore(
         };
         open_target::check_from(args, backed_up, restore.client(), brings_acls).await?;
     }
-    let settings = if restores("settings", "the settings of the cluster and the groups") {
+    let settings = if restores(
+        "settings",
+        [flags.settings, flags.no_settings],
+        "the settings of the cluster and the groups",
+    ) {
         restore.plan_settings(&plan).await.map_err(explain)?
     } else {
         SettingsPlan::default()
     };
-    let restored = if args.get_flag("dry-run") {
+    let restored = if flags.dry_run {
         restore.rehearse(&plan, options).await.map(|()| None)
     } else {
         restore

@@ -9,27 +9,30 @@ use chronik_types::CollectBTree;
 use chronik_types::words::{some_of, span};
 use clap::{ArgMatches, Command};
 
-use crate::args::{duration, option};
+use crate::args::{args_of, duration, parsed};
 use crate::output::{self, printable, table};
 use crate::{Outcome, cluster, failure};
 
 const POLL: Duration = Duration::from_millis(200);
 
+#[derive(clap::Args)]
+struct Options {
+    /// Start an upload at once, and wait this long until the backup has all that was committed before the command
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    wait: Option<Duration>,
+}
+
 pub(super) fn command() -> Command {
     let command = Command::new("status")
         .about("Show what the backup lacks, and whether all nodes write to one store")
         .after_help("Exit codes: 0 the backup works; 1 it is not set up, has a problem, or --wait has run out.")
-        .arg(
-            option("wait", "DURATION", "Start an upload at once, and wait this long until the backup has all that \
-                                        was committed before the command")
-                .value_parser(duration),
-        );
+        .args(args_of::<Options>());
     cluster::with_json_and_bootstrap(command)
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     let target = cluster::target(args)?;
-    let wait = args.get_one::<Duration>("wait").copied();
+    let wait = parsed::<Options>(args).wait;
     cluster::run(async {
         let client = cluster::connect_to(&target, ClientOptions::default()).await?;
         let (operations, has_all) = observe(&client, wait).await.map_err(cluster::explain)?;

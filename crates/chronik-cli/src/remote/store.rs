@@ -4,7 +4,7 @@ use chronik_client::{Client, ClientOptions};
 use chronik_io::store::{Store, StoreUrl};
 use clap::{Arg, ArgMatches};
 
-use crate::args::{flag, option};
+use crate::args::{arg_of, parsed};
 use crate::connection::secret::cloud_access;
 use crate::{Failure, cluster, failure};
 
@@ -20,18 +20,38 @@ pub fn open_shared_store(url: &StoreUrl, allows_instance_credentials: bool) -> S
     chronik_buckets::open_shared(url, cloud_access(allows_instance_credentials))
 }
 
-pub(super) fn url_option(name: &'static str) -> Arg {
-    let help = "The store, as in chronik.remote.url [default: that of the cluster]";
-    option(name, "URL", help).value_parser(parse)
+pub(super) const URL_HELP: &str =
+    "The store, as in chronik.remote.url [default: that of the cluster]";
+
+#[derive(clap::Args)]
+struct FromFlag {
+    #[arg(long, value_name = "URL", help = URL_HELP, value_parser = parse_url)]
+    from: Option<StoreUrl>,
+}
+
+pub(super) fn from_option() -> Arg {
+    arg_of::<FromFlag>()
+}
+
+#[derive(clap::Args)]
+pub(super) struct InstanceCredentialsFlag {
+    #[arg(long)]
+    pub(super) instance_credentials: bool,
 }
 
 pub(super) fn instance_flag() -> Arg {
     let help = "Without other credentials for a bucket, use this machine's identity from instance metadata";
-    flag("instance-credentials", help)
+    arg_of::<InstanceCredentialsFlag>().help(help)
+}
+
+#[derive(clap::Args)]
+pub(super) struct ClusterFlag {
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    pub(super) cluster: Option<String>,
 }
 
 pub(super) fn cluster_option(help: &'static str) -> Arg {
-    option("cluster", "ID", help).allow_hyphen_values(true)
+    arg_of::<ClusterFlag>().help(help)
 }
 
 /// Returns the store of `--from` and the cluster id of `--cluster`. Without `--from`, the running cluster supplies the
@@ -40,8 +60,9 @@ pub(super) async fn named_store(
     args: &ArgMatches,
     client: Option<&Client>,
 ) -> Result<(Store, Option<String>), Failure> {
-    let mut named = args.get_one::<String>("cluster").cloned();
-    let url = match args.get_one::<StoreUrl>("from") {
+    let FromFlag { from } = parsed(args);
+    let mut named = parsed::<ClusterFlag>(args).cluster;
+    let url = match from.as_ref() {
         Some(url) => url.clone(),
         None => {
             let client = match client {
@@ -63,13 +84,16 @@ pub(super) async fn named_store(
         }
     };
     Ok((
-        open_store(&url, args.get_flag("instance-credentials")),
+        open_store(
+            &url,
+            parsed::<InstanceCredentialsFlag>(args).instance_credentials,
+        ),
         named,
     ))
 }
 
 /// Parses a store URL. A plain path is also accepted.
-fn parse(text: &str) -> Result<StoreUrl, String> {
+pub(super) fn parse_url(text: &str) -> Result<StoreUrl, String> {
     if text.contains("://") {
         return text.parse();
     }

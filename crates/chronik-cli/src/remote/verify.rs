@@ -5,17 +5,28 @@ use chronik_io::Clock;
 use chronik_records::time::rfc3339;
 use chronik_types::words::counted;
 use chronik_types::{CollectBTree, Timestamp};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::damage;
 use super::list::millis;
-use super::moment::{moment, time_option, with_age};
-use super::store::{cluster_option, instance_flag, named_store, url_option};
-use crate::args::flag;
+use super::moment::{moment, with_age};
+use super::store::{cluster_option, from_option, instance_flag, named_store};
+use crate::args::{args_of, given, parsed};
+use crate::migrate::RateFlag;
 use crate::migrate::{Console, explain, rate_option};
 use crate::output::{self, size, table};
 use crate::{Outcome, cluster, failure};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Topic names, also of deleted topics; or topic ids [default: all]
+    #[arg(value_name = "TOPIC", num_args = 1..)]
+    topic: Vec<String>,
+    /// Check what a restore with this --at would read
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    at: Option<String>,
+}
 
 pub(super) fn command() -> Command {
     let command = Command::new("verify")
@@ -27,29 +38,29 @@ pub(super) fn command() -> Command {
              Exit codes: 0 all is intact; 1 an object is missing or corrupt, something could not be checked, or \
              another error.",
         )
+        .args(args_of::<Options>())
         .args([
-            Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids [default: all]"),
-            url_option("from").alias("url"),
+            from_option().alias("url"),
             instance_flag(),
             cluster_option("Only the backup of this cluster [default: with --from, all in the store]"),
-            time_option("at", "Check what a restore with this --at would read"),
             rate_option("Read at most this many bytes per second, such as 20MB"),
-            flag("quiet", "Do not show progress"),
+            crate::progress::quiet_flag(),
         ]);
     cluster::with_json_and_bootstrap(command)
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let at = moment(args, "at")?;
-    let names = args.get_many::<String>("TOPIC");
+    let flags: Options = parsed(args);
+    let at = moment("at", flags.at.as_deref())?;
+    let names = given(&flags.topic);
     cluster::run(Box::pin(async {
-        let console = Console::new(args);
+        let console = Console::new(args, false);
         let (store, cluster) = named_store(args, None).await?;
         let options = VerifyOptions {
             cluster,
             at,
             names: names.into_iter().flatten().cloned().collect_btree(),
-            rate: args.get_one("rate").copied(),
+            rate: parsed::<RateFlag>(args).rate,
         };
         let verified = verify_backups(&store, &options, &Clock::real(), &console).await;
         let warnings = console.finish();

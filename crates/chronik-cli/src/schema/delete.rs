@@ -5,12 +5,23 @@ use chronik_types::words::shell_word;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::{connect, counted, subject_arg, version_option};
-use crate::args::{flag, value};
+use super::{VersionNumber, connect, counted, parse_version, subject_arg};
+use crate::args::{args_of, parsed};
+use crate::confirm::YesFlag;
 use crate::confirm::{confirm, yes_flag};
 use crate::connection::registry::{explain, words};
 use crate::output::{self, printable};
 use crate::{Outcome, failure};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Delete only this version
+    #[arg(long, value_name = "N", value_parser = parse_version)]
+    version: Option<VersionNumber>,
+    /// Also remove the schemas, so that records with their ids may become unreadable
+    #[arg(long)]
+    permanent: bool,
+}
 
 pub(super) fn command() -> Command {
     Command::new("delete")
@@ -18,28 +29,23 @@ pub(super) fn command() -> Command {
         .after_help(
             "A soft delete hides the versions, and records with their ids can still be decoded.",
         )
-        .args([
-            subject_arg("Subject, such as orders-value").required(true),
-            version_option("version", "Delete only this version"),
-            flag(
-                "permanent",
-                "Also remove the schemas, so that records with their ids may become unreadable",
-            ),
-            yes_flag(),
-        ])
+        .arg(subject_arg("Subject, such as orders-value").required(true))
+        .args(args_of::<Options>())
+        .arg(yes_flag())
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let registry = connect(args).await?;
-    let subject = value::<String>(args, "SUBJECT");
+    let subject = super::subject(args);
     let name = printable(&subject);
-    let is_permanent = args.get_flag("permanent");
+    let is_permanent = options.permanent;
     let all = registry
         .versions(&subject, Deleted::Included)
         .await
         .map_err(explain)?;
     let live = registry.live_versions(&subject).await.map_err(explain)?;
-    let number = match args.get_one::<Option<i32>>("version") {
+    let number = match &options.version {
         None => None,
         Some(chosen) => {
             let number = chosen
@@ -70,7 +76,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         let text = format!("{what} is already soft-deleted; --permanent removes it");
         return output::result(args, &json, &text);
     }
-    if !args.get_flag("yes") {
+    if !parsed::<YesFlag>(args).yes {
         let plan = if is_permanent {
             format!(
                 "This permanently deletes {what}. Records with these schemas can no longer be decoded, unless \

@@ -2,46 +2,51 @@
 
 use chronik_registry_client::diff::{self, Line};
 use chronik_registry_client::{Definition, Deleted, Registry, Version};
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{ArgMatches, Command, ValueHint};
 use serde_json::json;
 
+use super::VersionNumber;
 use super::{connect, file, parse_version, subject_arg};
-use crate::args::{option, value};
+use crate::args::{args_of, parsed};
 use crate::connection::registry::explain;
 use crate::output::{self, printable};
 use crate::{Failure, Outcome, failure};
 
 const CONTEXT_LINES: usize = 3;
 
+#[derive(clap::Args)]
+struct Options {
+    /// The old version [default: the one before the latest; with --file, the latest]
+    #[arg(value_name = "OLD", value_parser = parse_version)]
+    old: Option<VersionNumber>,
+    /// The new version [default: latest]
+    #[arg(value_name = "NEW", value_parser = parse_version)]
+    new: Option<VersionNumber>,
+    /// Take the new schema from this file; - is standard input
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with = "new")]
+    file: Option<String>,
+}
+
 pub(super) fn command() -> Command {
-    let version = |name, help| Arg::new(name).value_parser(parse_version).help(help);
     Command::new("diff")
         .about("Show how two versions of a subject differ, or a version and a file")
-        .args([
-            subject_arg("Subject, such as orders-value").required(true),
-            version(
-                "OLD",
-                "The old version [default: the one before the latest; with --file, the latest]",
-            ),
-            version("NEW", "The new version [default: latest]"),
-            option(
-                "file",
-                "FILE",
-                "Take the new schema from this file; - is standard input",
-            )
-            .value_hint(ValueHint::FilePath)
-            .conflicts_with("NEW"),
-        ])
-        .args(file::options().map(|option| option.requires("file")))
+        .arg(subject_arg("Subject, such as orders-value").required(true))
+        .args(args_of::<Options>())
+        .args(
+            file::options()
+                .into_iter()
+                .map(|option| option.requires("file")),
+        )
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let path = args.get_one::<String>("file");
+    let options: Options = parsed(args);
+    let path = options.file.as_ref();
     let proposed = path.map(|path| file::read(args, path)).transpose()?;
     let registry = connect(args).await?;
-    let subject = value::<String>(args, "SUBJECT");
-    let number = |name| args.get_one::<Option<i32>>(name).copied();
-    let old = match number("OLD") {
+    let subject = super::subject(args);
+
+    let old = match options.old {
         None if path.is_none() => Some(before_latest(&registry, &subject).await?),
         number => number.flatten(),
     };
@@ -52,7 +57,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             as_stored(&registry, &subject, definition, &old).await?,
         ),
         None => {
-            let new = version(&registry, &subject, number("NEW").flatten()).await?;
+            let new = version(&registry, &subject, options.new.flatten()).await?;
             (Some(new.version), new.definition)
         }
     };

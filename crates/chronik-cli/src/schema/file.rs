@@ -2,30 +2,29 @@
 
 use chronik_io::text::{NotText, decode};
 use chronik_registry_client::{Definition, Format, Reference, detect_format};
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgMatches};
 
-use crate::args::option;
+use crate::args::{args_of, parsed};
 use crate::{Failure, text_file, usage};
 
-pub(super) fn options() -> [Arg; 2] {
-    [
-        option("type", "TYPE", "Type of the schema [default: by the extension .avsc, .proto or .json, and by the \
-                                content]")
-            .ignore_case(true)
-            .value_parser(["avro", "protobuf", "json"]),
-        option(
-            "reference",
-            "NAME=SUBJECT[:VERSION]",
-            "A registered schema that the file uses as NAME: an Avro type, a Protobuf import or a $ref; repeatable \
-             [default version: latest]",
-        )
-        .action(ArgAction::Append)
-        .value_parser(parse_reference),
-    ]
+#[derive(clap::Args)]
+struct Options {
+    /// Type of the schema [default: by the extension .avsc, .proto or .json, and by the content]
+    #[arg(long = "type", value_name = "TYPE", ignore_case = true, value_parser = ["avro", "protobuf", "json"])]
+    kind: Option<String>,
+    /// A registered schema that the file uses as NAME: an Avro type, a Protobuf import or a $ref; repeatable [default
+    /// version: latest]
+    #[arg(long, value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
+    reference: Vec<Reference>,
+}
+
+pub(super) fn options() -> Vec<Arg> {
+    args_of::<Options>()
 }
 
 /// Reads the schema at `path`. `-` means standard input.
 pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure> {
+    let options: Options = parsed(args);
     let (file, text) = match path {
         "-" => (
             "standard input",
@@ -37,8 +36,9 @@ pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure>
     if text.trim().is_empty() {
         return Err(usage(format!("{file} is empty")));
     }
-    let format = match args
-        .get_one::<String>("type")
+    let format = match options
+        .kind
+        .as_ref()
         .map(|name| name.to_lowercase())
         .as_deref()
     {
@@ -52,9 +52,9 @@ pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure>
             "the type of the schema in {file} is unknown: pass --type avro, protobuf or json"
         ))
     })?;
-    let references = args.get_many::<Reference>("reference");
+
     Ok(Definition {
-        references: references.into_iter().flatten().cloned().collect(),
+        references: options.reference,
         ..Definition::new(format, text)
     })
 }

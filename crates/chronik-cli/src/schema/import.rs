@@ -11,13 +11,14 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use chronik_registry_client::{Registry, RegistryError};
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use self::plan::Plan;
 use self::snapshot::Snapshot;
 use super::{connect, counted, warn_of_import_mode};
-use crate::args::{flag, option, value};
+use crate::args::{args_of, parsed};
+use crate::connection::registry::SourceOptions;
 use crate::connection::registry::{RegistrySettings, words};
 use crate::output::{self, note, printable};
 use crate::progress::ProgressLine;
@@ -27,8 +28,17 @@ use crate::{Failure, Outcome, failure};
 const IMPORT: &str = "IMPORT";
 const READ_WRITE: &str = "READWRITE";
 
+#[derive(clap::Args)]
+struct Options {
+    /// The registry to copy from
+    #[arg(value_name = "URL")]
+    url: String,
+    /// Show what would be copied, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
 pub(super) fn command() -> Command {
-    let file = |name, help| option(name, "FILE", help).value_hint(ValueHint::FilePath);
     Command::new("import")
         .about("Copy all schemas and settings of another registry, with their ids and versions")
         .after_help(
@@ -39,23 +49,14 @@ pub(super) fn command() -> Command {
              chronik schema import http://old-registry:8081\n\
              Exit codes: 0 the target has everything; 1 a conflict, an interruption or another error.",
         )
-        .args([
-            Arg::new("URL").required(true).help("The registry to copy from"),
-            flag("dry-run", "Show what would be copied, and change nothing"),
-            flag("quiet", "Do not show progress"),
-            option("source-username", "NAME", "User at the source; the password comes from --source-password-file, \
-                CHRONIK_SOURCE_PASSWORD or a prompt"),
-            file("source-password-file", "File with the password of --source-username"),
-            file("source-token-file", "File with a Bearer token for the source; CHRONIK_SOURCE_TOKEN is the token \
-                                       itself"),
-            file("source-ca", "Trust these certificate authorities for the source [default: the system's]"),
-            file("source-cert", "Client certificate for the source"),
-            file("source-key", "Private key of --source-cert, if that file does not contain it"),
-        ])
+        .args(args_of::<Options>())
+        .args(args_of::<SourceOptions>())
+        .arg(crate::progress::quiet_flag())
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let source = RegistrySettings::of_source(args, &value::<String>(args, "URL"))?;
+    let options: Options = parsed(args);
+    let source = RegistrySettings::of_source(parsed(args), &options.url)?;
     let source = Box::pin(source.connect(args)).await?;
     let target = connect(args).await?;
     let progress = ProgressLine::new(args);
@@ -65,7 +66,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         warn_of_import_mode(&target).await;
     }
     let plan = plan?;
-    let is_dry_run = args.get_flag("dry-run");
+    let is_dry_run = options.dry_run;
     if !is_dry_run {
         Box::pin(execute(&plan, &target, ProgressLine::new(args))).await?;
     }

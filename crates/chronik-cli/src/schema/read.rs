@@ -6,38 +6,51 @@ use chronik_types::words::shell_word;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::{connect, subject_arg, version_option, warn_of_import_mode};
-use crate::args::{flag, option};
+use super::SubjectArg;
+use super::{VersionNumber, connect, parse_version, subject_arg, warn_of_import_mode};
+use crate::args::{args_of, parsed};
 use crate::connection::registry::explain;
 use crate::output::{self, note, printable, table};
 use crate::{Failure, Outcome, json};
 
+#[derive(clap::Args)]
+struct ListOptions {
+    /// List only subjects that start with this text; :.NAME: is a context
+    #[arg(long, value_name = "TEXT", conflicts_with = "subject")]
+    prefix: Option<String>,
+    /// Include what is soft-deleted
+    #[arg(long)]
+    deleted: bool,
+}
+
 pub(super) fn list_command() -> Command {
     Command::new("list")
         .about("List the subjects with their latest versions, or the versions of one subject")
-        .args([
-            subject_arg("List the versions of this subject"),
-            option(
-                "prefix",
-                "TEXT",
-                "List only subjects that start with this text; :.NAME: is a context",
-            )
-            .conflicts_with("SUBJECT"),
-            flag("deleted", "Include what is soft-deleted"),
-        ])
+        .arg(subject_arg("List the versions of this subject"))
+        .args(args_of::<ListOptions>())
+}
+
+#[derive(clap::Args)]
+struct GetOptions {
+    /// Version of the subject [default: latest]
+    #[arg(long, value_name = "N", value_parser = parse_version, conflicts_with = "id")]
+    version: Option<VersionNumber>,
+    /// The id or GUID that records carry
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    id: Option<SchemaId>,
+    /// Also find a soft-deleted version
+    #[arg(long)]
+    deleted: bool,
 }
 
 pub(super) fn get_command() -> Command {
     Command::new("get")
         .about("Print a schema, by its subject or its id")
-        .args([
+        .arg(
             subject_arg("Subject of the schema; with --id, it selects the context")
                 .required_unless_present("id"),
-            version_option("version", "Version of the subject [default: latest]")
-                .conflicts_with("id"),
-            option("id", "ID", "The id or GUID that records carry").value_parser(parse_id),
-            flag("deleted", "Also find a soft-deleted version"),
-        ])
+        )
+        .args(args_of::<GetOptions>())
 }
 
 fn parse_id(text: &str) -> Result<SchemaId, &'static str> {
@@ -49,8 +62,8 @@ fn parse_id(text: &str) -> Result<SchemaId, &'static str> {
     }
 }
 
-fn deleted(args: &ArgMatches) -> Deleted {
-    if args.get_flag("deleted") {
+const fn deleted(is_included: bool) -> Deleted {
+    if is_included {
         Deleted::Included
     } else {
         Deleted::Hidden
@@ -61,11 +74,13 @@ fn deleted(args: &ArgMatches) -> Deleted {
 type Row = (Version, bool);
 
 pub(super) async fn list(args: &ArgMatches) -> Outcome {
+    let options: ListOptions = parsed(args);
+    let SubjectArg { subject } = parsed(args);
     let registry = connect(args).await?;
-    let prefix = args.get_one::<String>("prefix").map_or("", String::as_str);
-    let rows = match args.get_one::<String>("SUBJECT") {
-        Some(subject) => versions(&registry, subject, deleted(args)).await?,
-        None => subjects(&registry, prefix, deleted(args)).await?,
+    let prefix = options.prefix.as_deref().unwrap_or_default();
+    let rows = match subject.as_ref() {
+        Some(subject) => versions(&registry, subject, deleted(options.deleted)).await?,
+        None => subjects(&registry, prefix, deleted(options.deleted)).await?,
     };
     warn_of_import_mode(&registry).await;
     let json = rows.iter().map(|(version, is_deleted)| {
@@ -141,9 +156,11 @@ async fn versions(
 }
 
 pub(super) async fn get(args: &ArgMatches) -> Outcome {
+    let options: GetOptions = parsed(args);
+    let SubjectArg { subject } = parsed(args);
     let registry = connect(args).await?;
-    let subject = args.get_one::<String>("SUBJECT").map_or("", String::as_str);
-    if let Some(id) = args.get_one::<SchemaId>("id") {
+    let subject = subject.as_deref().unwrap_or_default();
+    if let Some(id) = &options.id {
         let (definition, subject) = registry.schema(*id, subject).await.map_err(explain)?;
         let (id, guid) = match id {
             SchemaId::Id(id) => (Some(*id), None),
@@ -157,9 +174,9 @@ pub(super) async fn get(args: &ArgMatches) -> Outcome {
         };
         return print(args, name, &definition);
     }
-    let number = args.get_one::<Option<i32>>("version").copied().flatten();
+    let number = options.version.flatten();
     let found = registry
-        .version(subject, number, deleted(args))
+        .version(subject, number, deleted(options.deleted))
         .await
         .map_err(explain)?;
     let name = json::SchemaName {
@@ -184,7 +201,7 @@ fn print(args: &ArgMatches, name: json::SchemaName<'_>, definition: &Definition)
     for reference in definition
         .references
         .iter()
-        .filter(|_| !args.get_flag("json"))
+        .filter(|_| !output::is_json(args))
     {
         let name = printable(&reference.name);
         let subject = printable(&reference.subject);

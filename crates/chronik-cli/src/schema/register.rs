@@ -1,12 +1,12 @@
 //! `chronik schema register` and `check`.
 
 use chronik_registry_client::{Definition, Deleted, Registry, qualify};
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{ArgMatches, Command, ValueHint};
 use serde_json::json;
 
 use super::problem::Problem;
-use super::{connect, file, subject_arg, version_option};
-use crate::args::{flag, value};
+use super::{VersionNumber, connect, file, parse_version, subject_arg};
+use crate::args::{arg_of, args_of, parsed};
 use crate::connection::registry::explain;
 use crate::output::{self, printable};
 use crate::{Failure, Outcome, failure};
@@ -22,31 +22,42 @@ pub(super) fn command() -> Command {
         )
 }
 
+#[derive(clap::Args)]
+struct CheckOptions {
+    /// Compare only with this version [default: as the subject's compatibility level requires]
+    #[arg(long, value_name = "N", value_parser = parse_version)]
+    version: Option<VersionNumber>,
+}
+
 pub(super) fn check_command() -> Command {
     with_schema(Command::new("check"))
         .about("Check whether a schema is compatible with a subject, without registering it")
         .after_help(
             "Exit codes: 0 it is compatible; 1 it is invalid or incompatible, or another error.",
         )
-        .arg(version_option(
-            "version",
-            "Compare only with this version [default: as the subject's compatibility \
-                                        level requires]",
-        ))
+        .args(args_of::<CheckOptions>())
+}
+
+#[derive(clap::Args)]
+struct NormalizeFlag {
+    /// Sort what has no meaningful order, so that it does not make a new version
+    #[arg(long)]
+    normalize: bool,
+}
+
+#[derive(clap::Args)]
+struct FileArg {
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
+    file: String,
 }
 
 fn with_schema(command: Command) -> Command {
-    let file = Arg::new("FILE")
-        .required(true)
-        .value_hint(ValueHint::FilePath);
+    let file = arg_of::<FileArg>();
     command
         .arg(subject_arg("Subject, such as orders-value").required(true))
         .arg(file.help("File with the schema; - is standard input"))
         .args(file::options())
-        .arg(flag(
-            "normalize",
-            "Sort what has no meaningful order, so that it does not make a new version",
-        ))
+        .args(args_of::<NormalizeFlag>())
 }
 
 /// A schema that is proposed for a subject.
@@ -59,9 +70,10 @@ struct Proposal {
 
 impl Proposal {
     async fn new(args: &ArgMatches) -> Result<Self, Failure> {
-        let definition = file::read(args, &value::<String>(args, "FILE"))?;
+        let FileArg { file } = parsed(args);
+        let definition = file::read(args, &file)?;
         let registry = connect(args).await?;
-        let subject = value::<String>(args, "SUBJECT");
+        let subject = super::subject(args);
         let definition = registry
             .number_references(&subject, definition)
             .await
@@ -70,7 +82,7 @@ impl Proposal {
             registry,
             subject,
             definition,
-            normalize: args.get_flag("normalize"),
+            normalize: parsed::<NormalizeFlag>(args).normalize,
         })
     }
 
@@ -123,7 +135,7 @@ impl Proposal {
             );
         }
         let mut text = format!("the schema is refused for {subject}{at_level}");
-        if args.get_flag("json") {
+        if output::is_json(args) {
             output::result(args, &json, "")?;
         } else {
             text.push(':');
@@ -176,11 +188,12 @@ pub(super) async fn register(args: &ArgMatches) -> Outcome {
 }
 
 pub(super) async fn check(args: &ArgMatches) -> Outcome {
+    let options: CheckOptions = parsed(args);
     let proposal = Proposal::new(args).await?;
     let Proposal {
         registry, subject, ..
     } = &proposal;
-    if let Some(number) = args.get_one::<Option<i32>>("version") {
+    if let Some(number) = &options.version {
         let version = registry.version(subject, *number, Deleted::Hidden).await;
         let messages = proposal
             .check(Some(version.map_err(explain)?.version))

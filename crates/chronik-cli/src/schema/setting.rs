@@ -4,8 +4,9 @@ use chronik_registry_client::{COMPATIBILITY_LEVELS, Deleted, Registry, context_o
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
+use super::SubjectArg;
 use super::{connect, subject_arg};
-use crate::args::{flag, option};
+use crate::args::{args_of, parsed};
 use crate::connection::registry::explain;
 use crate::output::{self, note, printable};
 use crate::{Outcome, usage};
@@ -26,37 +27,40 @@ pub(super) fn mode_command() -> Command {
         .about("Show or set whether a subject or the registry accepts changes")
 }
 
+#[derive(clap::Args)]
+struct Options {
+    /// The new value
+    #[arg(long, value_name = "VALUE", ignore_case = true)]
+    set: Option<String>,
+    /// Remove the value that was set, so that the default applies
+    #[arg(long, conflicts_with = "set")]
+    unset: bool,
+}
+
 fn command(name: &'static str, value: &'static str, values: &'static [&'static str]) -> Command {
-    Command::new(name).args([
-        subject_arg("A subject, or :.NAME: for a context [default: the registry]"),
-        option("set", value, "The new value")
-            .ignore_case(true)
-            .value_parser(values.to_vec()),
-        flag(
-            "unset",
-            "Remove the value that was set, so that the default applies",
-        )
-        .conflicts_with("set"),
-    ])
+    Command::new(name)
+        .arg(subject_arg(
+            "A subject, or :.NAME: for a context [default: the registry]",
+        ))
+        .args(args_of::<Options>())
+        .mut_arg("set", |set| {
+            set.value_name(value).value_parser(values.to_vec())
+        })
 }
 
-fn scope(args: &ArgMatches) -> &str {
-    args.get_one::<String>("SUBJECT").map_or("", String::as_str)
-}
-
-fn new_value(args: &ArgMatches) -> Option<String> {
-    args.get_one::<String>("set")
-        .map(|text| text.to_uppercase())
+fn new_value(options: &Options) -> Option<String> {
+    options.set.as_ref().map(|text| text.to_uppercase())
 }
 
 pub(super) async fn compatibility(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let registry = connect_to_scope(args).await?;
-    let scope = scope(args);
-    if let Some(level) = new_value(args) {
+    let scope = &super::subject(args);
+    if let Some(level) = new_value(&options) {
         registry.set_level(scope, &level).await.map_err(explain)?;
     }
     let mut own = registry.own_config(scope).await.map_err(explain)?;
-    if let Some(mut config) = own.take_if(|_| args.get_flag("unset")) {
+    if let Some(mut config) = own.take_if(|_| options.unset) {
         config.remove("compatibilityLevel");
         if config.is_empty() {
             registry.delete_config(scope).await.map_err(explain)?;
@@ -71,10 +75,11 @@ pub(super) async fn compatibility(args: &ArgMatches) -> Outcome {
 }
 
 pub(super) async fn mode(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let registry = connect_to_scope(args).await?;
-    let scope = scope(args);
-    let new = new_value(args);
-    if new.is_some() || args.get_flag("unset") {
+    let scope = &super::subject(args);
+    let new = new_value(&options);
+    if new.is_some() || options.unset {
         registry
             .set_mode(scope, new.as_deref())
             .await
@@ -88,12 +93,13 @@ pub(super) async fn mode(args: &ArgMatches) -> Outcome {
 /// Connects to the registry and checks the scope argument. A registry accepts settings for any name, so a mistyped
 /// subject would otherwise look like a success.
 async fn connect_to_scope(args: &ArgMatches) -> Result<Registry, crate::Failure> {
-    let scope = scope(args);
+    let options: Options = parsed(args);
+    let scope = &super::subject(args);
     let is_value = COMPATIBILITY_LEVELS
         .iter()
         .chain(&MODES)
         .any(|value| *value == scope);
-    if is_value && !args.contains_id("set") && !args.get_flag("unset") {
+    if is_value && options.set.is_none() && !options.unset {
         return Err(usage(format!("to set {scope}, pass --set {scope}")));
     }
     let registry = connect(args).await?;
@@ -112,8 +118,9 @@ async fn connect_to_scope(args: &ArgMatches) -> Result<Registry, crate::Failure>
 }
 
 fn print(args: &ArgMatches, key: &str, value: &str, has_own: bool) -> Outcome {
-    let is_inherited = !has_own && !scope(args).is_empty();
-    let json = json!({ "subject": args.get_one::<String>("SUBJECT"), key: value, "inherited": is_inherited });
+    let SubjectArg { subject } = parsed(args);
+    let is_inherited = !has_own && subject.is_some();
+    let json = json!({ "subject": subject.as_ref(), key: value, "inherited": is_inherited });
     let remark = if is_inherited { " (inherited)" } else { "" };
     output::result(args, &json, &format!("{value}{remark}"))
 }

@@ -8,7 +8,9 @@ use clap::ArgMatches;
 use serde_json::json;
 
 use super::super::output::Output;
+use super::Options;
 use super::demo::{self, Demo};
+use crate::args::parsed;
 use crate::{Failure, UNOPTIMISED, failure};
 
 /// The parts of the printed summary that are known before the node starts.
@@ -24,10 +26,11 @@ pub struct Summary {
 
 impl Summary {
     pub(super) fn new(args: &ArgMatches, config: &NodeConfig, is_temporary: bool) -> Self {
+        let options: Options = parsed(args);
         Self {
-            is_wanted: args.get_flag("dev") || args.get_flag("json"),
-            as_json: args.get_flag("json"),
-            has_demo: args.get_flag("demo"),
+            is_wanted: options.dev || options.json,
+            as_json: options.json,
+            has_demo: options.demo,
             node_id: config.node_id.get(),
             data_dir: config.data_dir.display().to_string(),
             is_temporary,

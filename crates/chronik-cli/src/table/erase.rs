@@ -11,11 +11,11 @@ use chronik_protocol::generated::EraseTableRowsRequest;
 use chronik_protocol::generated::erase_table_rows_request::ErasedKey;
 use chronik_records::time::rfc3339;
 use chronik_types::words::{counted, some_of, span};
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
+use clap::{ArgGroup, ArgMatches, Command};
 use serde_json::json;
 
 use super::POLL;
-use crate::args::{duration, flag, option, value};
+use crate::args::{args_of, duration, parsed};
 use crate::confirm::{asks, confirm, yes_flag};
 use crate::output::{self, note, printable};
 use crate::progress::ProgressLine;
@@ -26,26 +26,43 @@ const WRITER_FAILURE_MAX: Duration = Duration::from_secs(60);
 const REMAINING_DATA_WARNING: &str = "the topic and its backup may still have the records, and a bucket with \
                                       versioning keeps deleted files";
 
+#[derive(clap::Args)]
+struct Options {
+    /// The topic of the table
+    #[arg(value_name = "TOPIC")]
+    topic: String,
+    /// A key as in the column kafka_key; repeatable
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    key: Vec<String>,
+    /// A key as in the column kafka_key_bytes, in base64; repeatable
+    #[arg(long, value_name = "KEY")]
+    key_base64: Vec<String>,
+    /// What to do with keys that have the same values in more, fewer or renamed fields [default: keep them, and exit
+    /// with 1]
+    #[arg(long, value_name = "ACTION", value_parser = ["erase", "keep"])]
+    other_versions: Option<String>,
+    /// Count the rows, and erase nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Then wait this long until the last old file is deleted, which takes chronik.table.history.ms
+    #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "dry_run")]
+    wait: Option<Duration>,
+    /// Do not show progress
+    #[arg(long)]
+    quiet: bool,
+}
+
 pub(super) fn command() -> Command {
     let command = Command::new("erase")
         .about("Remove all rows with some keys from a table's files")
         .after_help("It reads the whole table, so give all keys at once. After an interruption, run it again. It \
                      needs Delete on the topic.\nExample: chronik table erase customers --key 4711 --wait 2h")
-        .arg(Arg::new("topic").value_name("TOPIC").required(true).help("The topic of the table"))
+        .args(args_of::<Options>())
         .args([
-            option("key", "KEY", "A key as in the column kafka_key; \
-                                  repeatable").action(ArgAction::Append).allow_negative_numbers(true),
-            option("key-base64", "KEY", "A key as in the column kafka_key_bytes, in base64; \
-                                         repeatable").action(ArgAction::Append),
-            option("other-versions", "ACTION", "What to do with keys that have the same values in more, fewer or \
-                renamed fields [default: keep them, and exit with 1]").value_parser(["erase", "keep"]),
-            flag("dry-run", "Count the rows, and erase nothing"),
-            option("wait", "DURATION", "Then wait this long until the last old file is deleted, which takes \
-                                        chronik.table.history.ms").value_parser(duration).conflicts_with("dry-run"),
-            flag("quiet", "Do not show progress"),
             yes_flag(),
         ])
-        .group(ArgGroup::new("keys").args(["key", "key-base64"]).multiple(true).required(true));
+        .group(ArgGroup::new("keys")
+        .args(["key", "key_base64"]).multiple(true).required(true));
     cluster::with_json_and_bootstrap(command)
 }
 
@@ -97,12 +114,13 @@ pub(super) fn old_files(until_ms: i64) -> String {
 }
 
 /// Returns the keys without duplicates, each with the argument that it was parsed from.
-fn keys(args: &ArgMatches) -> Result<Vec<(Vec<u8>, &String)>, Failure> {
-    let given = |name| args.get_many::<String>(name).into_iter().flatten();
-    let mut keys: Vec<_> = given("key")
+fn keys(options: &Options) -> Result<Vec<(Vec<u8>, &String)>, Failure> {
+    let mut keys: Vec<_> = options
+        .key
+        .iter()
         .map(|text| (text.clone().into_bytes(), text))
         .collect();
-    for text in given("key-base64") {
+    for text in &options.key_base64 {
         keys.push((
             STANDARD
                 .decode(text.trim())
@@ -116,11 +134,12 @@ fn keys(args: &ArgMatches) -> Result<Vec<(Vec<u8>, &String)>, Failure> {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let topics = [value::<String>(args, "topic")];
-    let keys = keys(args)?;
+    let options: Options = parsed(args);
+    let topics = [options.topic.clone()];
+    let keys = keys(&options)?;
     let topic = &topics[0];
-    let is_dry_run = args.get_flag("dry-run");
-    let other_versions = args.get_one::<String>("other-versions");
+    let is_dry_run = options.dry_run;
+    let other_versions = options.other_versions.as_ref();
     let request = |validate_only| EraseTableRowsRequest {
         erase_other_versions: other_versions.is_some_and(|action| action == "erase"),
         topic: topic.into(),
@@ -155,7 +174,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             found = follow(args, &client, &request(false)).await?;
         }
         found.check_complete(is_dry_run, other_versions.is_some())?;
-        let wait = args.get_one::<Duration>("wait").copied();
+        let wait = options.wait;
         let until_ms = await_sweep(&client, &topics, wait.unwrap_or_default()).await?;
         let unmatched: Vec<_> = keys
             .iter()

@@ -4,28 +4,38 @@ use chronik_client::health::{TableState, TableStatus};
 use chronik_client::{Client, ConfigChange};
 use chronik_controller::table::{RESUME, Resume};
 use chronik_types::words::some_of;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use crate::args::flag;
+use crate::args::{args_of, parsed};
 use crate::output::{self, printable};
 use crate::{Failure, Outcome, cluster, failure};
+
+#[derive(clap::Args)]
+struct Options {
+    /// The topic whose table is stopped
+    #[arg(value_name = "TOPIC", required_unless_present = "all")]
+    topic: Option<String>,
+    /// Resume the stopped tables of all restored or migrated topics
+    #[arg(long, conflicts_with = "topic")]
+    all: bool,
+    /// Add all records, also restored or migrated ones: their source was not the table's topic
+    #[arg(long)]
+    from_beginning: bool,
+}
 
 pub(super) fn command() -> Command {
     let command = Command::new("resume")
         .about("Let a restored, migrated or recreated topic continue the table of its name")
         .after_help("The table keeps its rows, and gains the records that it lacks. To begin a new table instead, \
                      set chronik.table=off, remove the table's folder, and set chronik.table=append.")
-        .arg(Arg::new("topic").value_name("TOPIC").required_unless_present("all").help("The topic whose table is \
-            stopped"))
-        .arg(flag("all", "Resume the stopped tables of all restored or migrated topics").conflicts_with("topic"))
-        .arg(flag("from-beginning", "Add all records, also restored or migrated ones: their source was not the \
-                                     table's topic"));
+        .args(args_of::<Options>());
     cluster::with_json_and_bootstrap(command.arg(crate::confirm::yes_flag()))
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let named = args.get_one::<String>("topic").map(std::slice::from_ref);
+    let options: Options = parsed(args);
+    let named = options.topic.as_ref().map(std::slice::from_ref);
     cluster::run(async {
         let client = cluster::connect(args).await?;
         let tables = super::settled(&client, named).await?;
@@ -81,7 +91,7 @@ async fn resume(
         )));
     };
     crate::guard::before_takeover(args, client, topic).await?;
-    let from_beginning = args.get_flag("from-beginning") || !table.is_imported;
+    let from_beginning = parsed::<Options>(args).from_beginning || !table.is_imported;
     let resume = Resume {
         former,
         from_beginning,

@@ -6,24 +6,29 @@ use std::time::Duration;
 use chronik_client::Client;
 use chronik_client::health::{TableState, TableStatus, TablesStatus};
 use chronik_types::words::{some_of, span};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde::Serialize;
 
 use super::POLL;
-use crate::args::{duration, option};
+use crate::args::{args_of, duration, given, parsed};
 use crate::output::{self, printable, table};
 use crate::{Failure, Outcome, cluster, failure};
+
+#[derive(clap::Args)]
+struct Options {
+    /// The topics [default: all that are tables]
+    #[arg(value_name = "TOPIC", num_args = 1..)]
+    topics: Vec<String>,
+    /// Start a commit at once, and wait this long until the tables have all that was committed before the command
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    wait: Option<Duration>,
+}
 
 pub(super) fn command() -> Command {
     let command = Command::new("status")
         .about("Show the rows, the lag and the errors of tables")
         .after_help("Exit codes: 0 the tables work; 1 there is no table, one has a problem, or --wait has run out.")
-        .arg(Arg::new("topics").value_name("TOPIC").num_args(1..).help("The topics [default: all that are tables]"))
-        .arg(
-            option("wait", "DURATION", "Start a commit at once, and wait this long until the tables have all that \
-                                        was committed before the command")
-                .value_parser(duration),
-        );
+        .args(args_of::<Options>());
     cluster::with_json_and_bootstrap(command)
 }
 
@@ -35,10 +40,9 @@ struct Report<'a> {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let topics: Option<Vec<String>> = args
-        .get_many("topics")
-        .map(|names| names.cloned().collect());
-    let wait = args.get_one::<Duration>("wait").copied();
+    let options: Options = parsed(args);
+    let topics: Option<Vec<String>> = given(&options.topics).map(|names| names.cloned().collect());
+    let wait = options.wait;
     cluster::run(async {
         let client = cluster::connect(args).await?;
         let (status, pending) = match wait {

@@ -6,23 +6,27 @@ use chronik_client::Client;
 use clap::{Arg, ArgMatches};
 use tokio::time::timeout;
 
-use crate::args::{duration, option, value};
+use crate::args::{arg_of, duration, parsed};
 use crate::output::note;
 
 /// How long the command waits silently before it prints what it is waiting for.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
+#[derive(clap::Args)]
+struct BackupWaitFlag {
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    backup_wait: Duration,
+}
+
 pub(crate) fn wait_option() -> Arg {
     let help = "With a backup, wait this long for the upload of the last records; 0s does not wait";
-    option("backup-wait", "DURATION", help)
-        .default_value("30s")
-        .value_parser(duration)
+    arg_of::<BackupWaitFlag>().help(help)
 }
 
 /// Waits for the upload of the topics' last records, and returns whether there is a backup. A failed upload is only a
 /// warning, because it must not keep an operator from freeing disk space.
 pub(crate) async fn await_upload(args: &ArgMatches, client: &Client, names: &[String]) -> bool {
-    let limit: Duration = value(args, "backup-wait");
+    let limit = parsed::<BackupWaitFlag>(args).backup_wait;
     if limit.is_zero() || !client.begin_backup_of(names).await {
         return false;
     }

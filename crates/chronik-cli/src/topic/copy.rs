@@ -23,16 +23,21 @@ use clap::ArgMatches;
 pub(super) use self::options::command;
 use self::ranges::Ranges;
 use self::transfer::Transfer;
+use crate::args::{given, parsed};
 use crate::connection::{Target, registry};
 use crate::consume::selection::Selection;
 use crate::output::printable;
+use crate::topic::copy::options::CopyFlags;
+use crate::topic::copy::options::TopicNames;
 use crate::{Failure, Outcome, cluster, failure, open_target, partitions, usage};
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let topic: &String = args.get_one("SOURCE").expect("clap requires the source");
+    let flags: CopyFlags = parsed(args);
+    let topic_names: TopicNames = parsed(args);
+    let topic = &topic_names.source;
     let mut options = options::copy_options(args);
     let source = cluster::target(args)?;
-    let target = Target::of_copy(args).map_err(at_target)?;
+    let target = Target::of_copy(&parsed(args)).map_err(at_target)?;
     let reader = cluster::connect_to(&source, ClientOptions::default()).await?;
     let writer = match &target {
         Some(target) => target
@@ -53,7 +58,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         open_target::check(args, &reader, &writer, false).await?;
     }
     if let Route::Redrive { topics, .. } = &mut options.route {
-        *topics = match args.get_many::<String>("redrive-to") {
+        *topics = match given(&flags.redrive_to) {
             Some(named) => Some(named.cloned().collect()),
             None => redrive_default(&writer).await.map_err(cluster::explain)?,
         };
@@ -69,20 +74,18 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         )));
     }
     let schemas = match &target {
-        _ if args.get_flag("keep-schema-ids") => None,
+        _ if flags.keep_schema_ids => None,
         Some(target) if !is_same_cluster => {
-            Some(Box::pin(registries(args, &options, &source, target)).await?)
+            Some(Box::pin(registries(&flags, &options, &source, target)).await?)
         }
-        _ if args.get_flag("redrive") => None,
+        _ if flags.redrive => None,
         // Without a reachable registry the records keep their bytes, so nothing is lost.
         _ => {
             let registry = Box::pin(source.registry.connect_if_present(&source))
                 .await
                 .ok()
                 .flatten();
-            registry.map(|registry| {
-                Schemas::within_cluster(registry, args.get_flag("dry-run"), &options)
-            })
+            registry.map(|registry| Schemas::within_cluster(registry, flags.dry_run, &options))
         }
     };
     let ranges = Box::pin(Ranges::plan(&reader, topic, &ids, args)).await?;
@@ -120,7 +123,7 @@ fn is_same_cluster(one: &Client, other: &Client) -> bool {
 
 /// Finds the registries of both clusters, if they have any.
 async fn registries(
-    args: &ArgMatches,
+    flags: &CopyFlags,
     options: &CopyOptions,
     source: &Target,
     target: &Target,
@@ -139,7 +142,7 @@ async fn registries(
     Ok(Schemas::new(
         found.pop().flatten(),
         of_target,
-        args.get_flag("dry-run"),
+        flags.dry_run,
         options,
     ))
 }

@@ -14,8 +14,10 @@ use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset, PartitionId};
 use clap::ArgMatches;
 use serde_json::json;
 
-use super::super::output::{Output, node_ids, size, table};
+use super::super::output::{self, Output, node_ids, size, table};
 use super::super::{Failure, Outcome, cluster};
+use super::DescribeOptions;
+use crate::args::parsed;
 use crate::time::rfc3339;
 use chronik_config::name::DURABILITY;
 use cluster::explain;
@@ -32,12 +34,7 @@ struct TopicDescription {
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let client = cluster::connect(args).await?;
-    let mut names: Vec<String> = args
-        .get_many("NAME")
-        .into_iter()
-        .flatten()
-        .cloned()
-        .collect();
+    let mut names: Vec<String> = parsed::<DescribeOptions>(args).name;
     if names.is_empty() {
         let all = client.all_topics().await.map_err(explain)?;
         let ours = all.into_iter().filter(|(_, topic)| !topic.internal);
@@ -54,7 +51,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         described.push(describe(&client, name).await?);
     }
     let mut out = Output::new();
-    if args.get_flag("json") {
+    if output::is_json(args) {
         let topics: Vec<_> = described
             .iter()
             .map(|topic| {

@@ -10,11 +10,12 @@ use chronik_protocol::{BatchIter, RecordIter};
 use chronik_records::time::rfc3339;
 use chronik_types::NodeId;
 use chronik_types::words::{counted, shell_word};
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use crate::args::flag;
+use crate::args::{args_of, parsed};
 use crate::cluster::{self, explain};
+use crate::confirm::YesFlag;
 use crate::confirm::{confirm, yes_flag};
 use crate::output::{self, printable};
 use crate::{Outcome, failure};
@@ -22,24 +23,29 @@ use crate::{Outcome, failure};
 const KEYS_SHOWN: usize = 20;
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
+#[derive(clap::Args)]
+struct Options {
+    /// Topics to verify in full [default: only the partitions with known damage]
+    #[arg(value_name = "NAME")]
+    name: Vec<String>,
+    /// Show what is corrupt, and drop nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
 pub(super) fn command() -> Command {
     let command = Command::new("salvage")
         .about("Drop the corrupt batches and missing segments that no replica has intact, and keep all other records")
         .after_help("The nodes keep running, and keep a copy of the dropped bytes. Needs Alter on the cluster. Exits \
                      with code 1 if a corrupt range remains, or a replica could not be checked.")
-        .arg(Arg::new("NAME").num_args(0..).help("Topics to verify in full [default: only the partitions with known \
-            damage]"))
-        .args([flag("dry-run", "Show what is corrupt, and drop nothing"), yes_flag()]);
+        .args(args_of::<Options>())
+        .args([ yes_flag()]);
     cluster::with_json_and_bootstrap(command)
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let topics: Vec<String> = args
-        .get_many("NAME")
-        .into_iter()
-        .flatten()
-        .cloned()
-        .collect();
+    let options: Options = parsed(args);
+    let topics: Vec<String> = options.name.clone();
     let client = cluster::connect(args).await?;
     let mut replicas = BTreeSet::new();
     for name in &topics {
@@ -60,8 +66,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         .into_iter()
         .map(|(node, range)| describe(*node, range, &now))
         .collect();
-    if !plan.is_empty() && !args.get_flag("dry-run") {
-        if !args.get_flag("yes") {
+    if !plan.is_empty() && !options.dry_run {
+        if !parsed::<YesFlag>(args).yes {
             confirm(&plan.join("\n"), "drop them")?;
         }
         let done = client
@@ -94,12 +100,13 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 }
 
 fn print(args: &ArgMatches, report: &DamageReport, now: &str) -> Outcome {
+    let options: Options = parsed(args);
     let lines: Vec<_> = report
         .ranges
         .iter()
         .map(|(node, range)| describe(*node, range, now))
         .collect();
-    let text = match (lines.is_empty(), args.contains_id("NAME")) {
+    let text = match (lines.is_empty(), !options.name.is_empty()) {
         (true, true) => "found no corrupt batch".to_owned(),
         (true, false) => {
             "no running node knows of a corrupt batch; name a topic to have it verified".to_owned()
@@ -113,7 +120,7 @@ fn print(args: &ArgMatches, report: &DamageReport, now: &str) -> Outcome {
         .collect();
     output::result(
         args,
-        &json!({ "dry_run": args.get_flag("dry-run"), "ranges": ranges, "failures": report.failures }),
+        &json!({ "dry_run": options.dry_run, "ranges": ranges, "failures": report.failures }),
         &text,
     )
 }

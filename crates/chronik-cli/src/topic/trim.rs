@@ -7,17 +7,37 @@ use chronik_client::{Client, PlannedTrim, TrimTarget};
 use chronik_deletions::Undo;
 use chronik_io::Clock;
 use chronik_types::{Offset, Timestamp};
-use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::super::cluster::{self, explain};
 use super::super::output::{self, table};
 use super::super::timestamps::parse_time_option;
 use super::super::{Failure, Outcome, partitions};
-use crate::args::{flag, option};
+use super::PermanentlyFlag;
+use crate::args::{args_of, parsed};
 use crate::confirm::yes_flag;
 use crate::guard::Loss;
 use crate::{failure, guard, usage};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Topic name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Delete the records before this offset
+    #[arg(long, value_name = "N", short = 'o', value_parser = value_parser!(i64).range(0..))]
+    offset: Option<i64>,
+    /// Delete up to the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -7d
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    before: Option<String>,
+    /// Delete all records; the topic and its offsets continue
+    #[arg(long)]
+    all: bool,
+    /// Show the new start offsets, and delete nothing
+    #[arg(long)]
+    dry_run: bool,
+}
 
 pub(super) fn command() -> Command {
     let command = Command::new("trim")
@@ -27,20 +47,9 @@ pub(super) fn command() -> Command {
              chronik topic trim orders --before -7d --dry-run\n  \
              chronik topic trim orders --partition 2 --offset 1500",
         )
-        .arg(Arg::new("NAME").required(true).help("Topic name"))
+        .args(args_of::<Options>())
         .args([
-            option("offset", "N", "Delete the records before this offset")
-                .short('o')
-                .value_parser(value_parser!(i64).range(0..)),
-            option(
-                "before",
-                "TIME",
-                "Delete up to the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -7d",
-            )
-            .allow_hyphen_values(true),
-            flag("all", "Delete all records; the topic and its offsets continue"),
             partitions::option("Trim only these partitions; repeatable"),
-            flag("dry-run", "Show the new start offsets, and delete nothing"),
             super::permanently_flag(),
             super::backup::wait_option(),
             yes_flag(),
@@ -54,17 +63,19 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let now = Clock::real().wall().as_millis();
-    let before = args.get_one::<String>("before");
+    let before = options.before.as_ref();
     let before = before.map(|text| parse_time_option("before", text, now));
     let before = before.transpose().map_err(usage)?;
     cluster::run(trim(args, before.map(Timestamp::from_millis)))
 }
 
 async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
-    let topic = super::name(args);
+    let options: Options = parsed(args);
+    let topic = options.name;
     let client = cluster::connect(args).await?;
-    let offset = args.get_one::<i64>("offset").copied().map(Offset::new);
+    let offset = options.offset.map(Offset::new);
     let target = offset
         .map(TrimTarget::Offset)
         .or_else(|| before.map(TrimTarget::Time))
@@ -94,7 +105,7 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         warnings
             .extend(chronik_deletions::lagging_tables(&client, std::slice::from_ref(&topic)).await);
     }
-    let is_dry_run = args.get_flag("dry-run");
+    let is_dry_run = options.dry_run;
     let due = trims.iter().filter(|t| !is_dry_run && t.to > t.from);
     let due: Vec<_> = due.map(|trim| (trim.partition, trim.to)).collect();
     let undo = if topic.ends_with("-repartition") {
@@ -102,7 +113,7 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     } else {
         super::undo_unless_permanent(args, Undo::of_records(&client).await)
     };
-    let is_permanent = args.get_flag("permanently") && !is_dry_run;
+    let is_permanent = parsed::<PermanentlyFlag>(args).permanently && !is_dry_run;
     let hides_records =
         |entry: &TrashEntry| entry.is_of_topic(&topic) && entry.kind != TrashKind::Topic;
     let mut earlier = Vec::new();

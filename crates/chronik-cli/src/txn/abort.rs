@@ -8,7 +8,7 @@
 use chronik_client::{Client, DescribedTransaction, OpenTransaction, OpenTransactions};
 use chronik_types::words::shell_word;
 use chronik_types::{Offset, PartitionId};
-use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::super::cluster::{self, explain};
@@ -16,8 +16,25 @@ use super::super::confirm::{confirm, yes_flag};
 use super::super::output::{self, printable};
 use super::super::{Failure, Outcome};
 use super::{existing, hanging, summary};
-use crate::args::{option, value};
+use crate::args::{args_of, parsed};
+use crate::confirm::YesFlag;
 use crate::failure;
+
+#[derive(clap::Args)]
+struct Options {
+    /// Transactional id whose open transaction to abort
+    #[arg(value_name = "ID")]
+    id: Option<String>,
+    /// Topic of the hanging transaction
+    #[arg(long, value_name = "TOPIC", requires_all = ["partition", "start_offset"])]
+    topic: Option<String>,
+    /// Partition of the hanging transaction
+    #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(0..), conflicts_with = "id")]
+    partition: Option<i32>,
+    /// First offset of the hanging transaction
+    #[arg(long, value_name = "N", value_parser = value_parser!(i64).range(0..), conflicts_with = "id")]
+    start_offset: Option<i64>,
+}
 
 pub(super) fn command() -> Command {
     Command::new("abort")
@@ -30,24 +47,16 @@ pub(super) fn command() -> Command {
              txn find-hanging`\n\
              The second form refuses a transaction that a coordinator still manages.",
         )
-        .args([
-            Arg::new("ID").help("Transactional id whose open transaction to abort"),
-            option("topic", "TOPIC", "Topic of the hanging transaction")
-                .requires_all(["partition", "start-offset"]),
-            option("partition", "N", "Partition of the hanging transaction")
-                .value_parser(value_parser!(i32).range(0..))
-                .conflicts_with("ID"),
-            option("start-offset", "N", "First offset of the hanging transaction")
-                .value_parser(value_parser!(i64).range(0..))
-                .conflicts_with("ID"),
-            yes_flag(),
-        ])
-        .group(ArgGroup::new("transaction").args(["ID", "topic"]).required(true))
+        .args(args_of::<Options>())
+        .arg(yes_flag())
+        .group(ArgGroup::new("transaction")
+        .args(["id", "topic"]).required(true))
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let client = cluster::connect(args).await?;
-    match args.get_one::<String>("ID") {
+    match &options.id {
         Some(id) => through_coordinator(args, &client, id).await,
         None => with_marker(args, &client).await,
     }
@@ -55,7 +64,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 
 async fn through_coordinator(args: &ArgMatches, client: &Client, id: &str) -> Outcome {
     let open = ongoing(client, id).await?;
-    if !args.get_flag("yes") {
+    if !parsed::<YesFlag>(args).yes {
         let plan = format!(
             "{}\npartitions: {}\nThe transaction will be aborted and its producer fenced: the application must \
              create a new producer.",
@@ -108,17 +117,23 @@ struct Position {
 }
 
 async fn with_marker(args: &ArgMatches, client: &Client) -> Outcome {
+    let options: Options = parsed(args);
+    let named = options
+        .topic
+        .zip(options.partition)
+        .zip(options.start_offset);
+    let ((topic, partition), offset) = named.expect("clap requires all three without an id");
     let at = Position {
-        topic: value(args, "topic"),
-        partition: PartitionId::new(value(args, "partition")),
-        offset: Offset::new(value(args, "start-offset")),
+        topic,
+        partition: PartitionId::new(partition),
+        offset: Offset::new(offset),
     };
     let find = async || {
         let found = hanging::search(client, Some(&at.topic)).await?;
         hanging_at(&found, &at).map_err(|reason| failure(format!("nothing was changed: {reason}")))
     };
     let mut open = find().await?;
-    if !args.get_flag("yes") {
+    if !parsed::<YesFlag>(args).yes {
         let plan = format!(
             "{}\nAn abort marker will be written: read_committed consumers will never get this transaction's records.",
             hanging::to_table(&[&open])

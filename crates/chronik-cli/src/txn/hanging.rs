@@ -9,9 +9,19 @@ use serde_json::{Value, json};
 use super::super::output::{self, table};
 use super::super::{Failure, Outcome, cluster};
 use super::or_dash;
-use crate::args::{flag, option};
+use crate::args::{args_of, parsed};
 use crate::failure;
 use crate::time::rfc3339;
+
+#[derive(clap::Args)]
+struct Options {
+    /// Check only this topic
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Also show the open transactions that are not hanging
+    #[arg(long)]
+    all: bool,
+}
 
 pub(super) fn command() -> Command {
     Command::new("find-hanging")
@@ -21,17 +31,15 @@ pub(super) fn command() -> Command {
              With ACLs, it checks only the topics that the user may describe.\n\
              Exit codes: 0 no transaction is hanging; 1 one is hanging, or a partition could not be checked.",
         )
-        .args([
-            option("topic", "TOPIC", "Check only this topic"),
-            flag("all", "Also show the open transactions that are not hanging"),
-        ])
+        .args(args_of::<Options>())
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let options: Options = parsed(args);
     let client = cluster::connect(args).await?;
-    let topic = args.get_one::<String>("topic").map(String::as_str);
+    let topic = options.topic.as_deref();
     let found = search(&client, topic).await?;
-    let is_shown = |open: &&OpenTransaction| open.hanging.is_some() || args.get_flag("all");
+    let is_shown = |open: &&OpenTransaction| open.hanging.is_some() || options.all;
     let shown: Vec<_> = found.open.iter().filter(is_shown).collect();
     if shown.is_empty() && topic.is_none() {
         cluster::note_hidden(&client);

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use tempfile::NamedTempFile;
 
+use super::PasswordOptions;
+use crate::args::parsed;
 use crate::{Failure, usage};
 
 pub(super) struct SecretFile {
@@ -17,10 +19,11 @@ pub(super) struct SecretFile {
 impl SecretFile {
     /// Fails if the file cannot be written, so that no password is set and then lost.
     pub(super) fn prepare(args: &ArgMatches) -> Result<Option<Self>, Failure> {
-        let Some(path) = args.get_one::<PathBuf>("output") else {
+        let options: PasswordOptions = parsed(args);
+        let Some(path) = options.output.as_ref() else {
             return Ok(None);
         };
-        if !args.contains_id("print") && !args.get_flag("generate-password") {
+        if options.print.is_none() && !options.generate_password {
             return Err(usage("--output needs --print or --generate-password"));
         }
         let path = path.canonicalize().unwrap_or_else(|_| path.clone());

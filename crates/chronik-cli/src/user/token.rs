@@ -5,60 +5,54 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::Duration;
 
 use chronik_access::parse_principal;
 use chronik_client::{Client, DelegationToken};
 use chronik_types::Principal;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::super::cluster::{self, explain};
 use super::super::output::{self, table};
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
-use crate::args::{option, value};
+use crate::args::{arg_of, args_of, parsed};
 use crate::time::rfc3339;
 use crate::{failure, usage};
 
+#[derive(clap::Args)]
+struct Options {
+    /// New file for the token's HMAC, which is its password
+    #[arg(long, value_name = "FILE")]
+    hmac_file: String,
+    /// Owner of the token [default: your own principal]
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal)]
+    owner: Option<Principal>,
+    /// Another principal that may renew the token; repeatable
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal)]
+    renewer: Vec<Principal>,
+    /// Time after which it cannot be renewed [default: the broker's delegation.token.max.lifetime.ms]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    max_lifetime: Option<Duration>,
+}
+
+#[derive(clap::Args)]
+struct IdArg {
+    /// Id of the token
+    #[arg(value_name = "ID", allow_hyphen_values = true)]
+    id: String,
+}
+
 pub(super) fn command() -> Command {
-    let id = || {
-        let id = Arg::new("ID").required(true).allow_hyphen_values(true);
-        id.help("Id of the token")
-    };
+    let id = || arg_of::<IdArg>();
     let commands = [
         Command::new("create")
             .about("Create a delegation token, with which a client logs in as the token's owner")
             .after_help(
                 "Log in with: --sasl-delegation-token --sasl-username=ID --sasl-password-file FILE",
             )
-            .args([
-                option(
-                    "hmac-file",
-                    "FILE",
-                    "New file for the token's HMAC, which is its password",
-                )
-                .required(true),
-                option(
-                    "owner",
-                    "PRINCIPAL",
-                    "Owner of the token [default: your own principal]",
-                )
-                .value_parser(parse_principal),
-                option(
-                    "renewer",
-                    "PRINCIPAL",
-                    "Another principal that may renew the token; repeatable",
-                )
-                .action(ArgAction::Append)
-                .value_parser(parse_principal),
-                option(
-                    "max-lifetime",
-                    "DURATION",
-                    "Time after which it cannot be renewed [default: the broker's \
-                    delegation.token.max.lifetime.ms]",
-                )
-                .value_parser(parse_duration),
-            ]),
+            .args(args_of::<Options>()),
         Command::new("list").about("List the delegation tokens that you may describe"),
         Command::new("renew")
             .about("Extend a delegation token by the broker's delegation.token.expiry.time.ms")
@@ -98,17 +92,18 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 }
 
 async fn create(args: &ArgMatches, client: &Client) -> Outcome {
-    let path: String = value(args, "hmac-file");
+    let options: Options = parsed(args);
+    let path = options.hmac_file.clone();
     let file = File::options()
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(&path);
     let mut file = file.map_err(|error| usage(format!("cannot create {path}: {error}")))?;
-    let renewers = args.get_many::<Principal>("renewer").into_iter().flatten();
+    let renewers = options.renewer.iter();
     let renewers: Vec<_> = renewers.cloned().collect();
-    let lifetime_max = args.get_one("max-lifetime").copied();
-    let created = client.create_token(args.get_one("owner"), &renewers, lifetime_max);
+    let lifetime_max = options.max_lifetime;
+    let created = client.create_token(options.owner.as_ref(), &renewers, lifetime_max);
     let token = created.await.map_err(explain);
     let token = token.inspect_err(|_| drop(std::fs::remove_file(&path)))?;
     let id = &token.id;
@@ -150,7 +145,7 @@ async fn list(args: &ArgMatches, client: &Client) -> Outcome {
 }
 
 async fn find(args: &ArgMatches, client: &Client) -> Result<DelegationToken, Failure> {
-    let id: String = value(args, "ID");
+    let id = parsed::<IdArg>(args).id;
     let mut tokens = client.tokens().await.map_err(explain)?.into_iter();
     tokens.find(|token| token.id == id).ok_or_else(|| {
         failure(format!(

@@ -9,6 +9,9 @@ use chronik_types::words::{shell_word, some_of};
 use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
 use clap::ArgMatches;
 
+use super::options::CopyFlags;
+use super::options::RangeFlags;
+use crate::args::parsed;
 use crate::cluster::explain;
 use crate::consume::Position;
 use crate::timestamps::parse_time_option;
@@ -30,6 +33,8 @@ impl Ranges {
         ids: &[PartitionId],
         args: &ArgMatches,
     ) -> Result<Self, Failure> {
+        let options: CopyFlags = parsed(args);
+        let range: RangeFlags = parsed(args);
         let logs = partitions::bounds(client, topic, ids, IsolationLevel::ReadCommitted)
             .await
             .map_err(explain)?;
@@ -40,14 +45,14 @@ impl Ranges {
         let stable = partitions::bounds(client, topic, ids, IsolationLevel::ReadCommitted)
             .await
             .map_err(explain)?;
-        let group = args.get_one::<String>("group");
+        let group = options.group.as_ref();
         let mut committed = match group {
             Some(group) => client.group_commits(group, topic).await.map_err(explain)?,
             None => Commits::new(),
         };
         committed.retain(|(_, id), _| logs.contains_key(id));
-        let firsts = offsets_at(client, (topic, ids), args, "from").await?;
-        let stops = offsets_at(client, (topic, ids), args, "to").await?;
+        let firsts = offsets_at(client, (topic, ids), "from", range.from.as_deref()).await?;
+        let stops = offsets_at(client, (topic, ids), "to", range.to.as_deref()).await?;
         let mut ranges = Self {
             topic: topic.to_owned(),
             offsets: BTreeMap::new(),
@@ -65,13 +70,11 @@ impl Ranges {
                 .committed
                 .get(&(topic.to_owned(), id))
                 .map(|commit| commit.offset);
-            let start = match (committed, args.get_one::<Position>("offset"), &firsts) {
-                (Some(offset), ..) | (None, Some(&Position::At(Start::Offset(offset))), _) => {
-                    offset
-                }
+            let start = match (committed, range.offset, &firsts) {
+                (Some(offset), ..) | (None, Some(Position::At(Start::Offset(offset))), _) => offset,
                 (None, Some(Position::At(Start::Latest)), _) => log.end,
                 (None, Some(Position::BeforeEnd(count)), _) => {
-                    Offset::new(log.end.get().saturating_sub(*count)).max(log.start)
+                    Offset::new(log.end.get().saturating_sub(count)).max(log.start)
                 }
                 (None, _, Some(firsts)) => at(firsts),
                 (None, ..) => log.start,
@@ -80,7 +83,7 @@ impl Ranges {
                 start
             } else {
                 let group = group.filter(|_| committed.is_some());
-                ranges.out_of_range(args, (id, start), &written[&id], group)?;
+                ranges.out_of_range(&options, (id, start), &written[&id], group)?;
                 log.start
             };
             let end = stops.as_ref().map_or(log.end, at).max(start);
@@ -101,7 +104,7 @@ impl Ranges {
     /// Fails unless the user accepts that the copy starts at the log's start instead.
     fn out_of_range(
         &mut self,
-        args: &ArgMatches,
+        options: &CopyFlags,
         (id, start): (PartitionId, Offset),
         log: &Range<Offset>,
         group: Option<&String>,
@@ -116,7 +119,7 @@ impl Ranges {
             format!("the partition ends at offset {}", log.end)
         };
         let text = format!("{origin} is {start} in {}-{id}, but {cause}", self.topic);
-        if !args.get_flag("force") || (group.is_none() && start > log.end) {
+        if !options.force || (group.is_none() && start > log.end) {
             let remedy = if group.is_some() {
                 "Pass --force to continue at the partition's start"
             } else {
@@ -148,10 +151,10 @@ impl Ranges {
 async fn offsets_at(
     client: &Client,
     (topic, ids): (&str, &[PartitionId]),
-    args: &ArgMatches,
     option: &str,
+    text: Option<&str>,
 ) -> Result<Option<BTreeMap<PartitionId, Offset>>, Failure> {
-    let Some(text) = args.get_one::<String>(option) else {
+    let Some(text) = text else {
         return Ok(None);
     };
     let millis =

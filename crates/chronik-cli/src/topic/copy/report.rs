@@ -7,8 +7,10 @@ use chronik_types::words::{counted, some_of};
 use clap::ArgMatches;
 use serde_json::json;
 
+use super::options::CopyFlags;
 use super::sender::Sender;
 use crate::Outcome;
+use crate::args::parsed;
 use crate::output::{self, printable, size};
 
 /// The records that were read and not copied.
@@ -30,6 +32,7 @@ pub(super) struct Report<'a> {
 impl Report<'_> {
     /// Prints the result, also of a copy that has stopped, and returns the command's outcome.
     pub(super) fn print(mut self, args: &ArgMatches, outcome: Outcome) -> Outcome {
+        let options: CopyFlags = parsed(args);
         let letters = |reason| self.skipped.letters.get(&reason).copied().unwrap_or(0);
         let copied: u64 = self.sender.copied.values().sum();
         let targets = self.copier.partitioners().map(|(topic, partitioner)| {
@@ -46,7 +49,7 @@ impl Report<'_> {
         });
         let json = json!({
             "source": self.source,
-            "dry_run": args.get_flag("dry-run"),
+            "dry_run": options.dry_run,
             "complete": outcome.is_ok(),
             "copied": copied,
             "bytes": self.sender.copied_bytes,
@@ -60,8 +63,8 @@ impl Report<'_> {
             },
             "schemas_registered": self.copier.registered_schemas(),
         });
-        let text = self.lines(args, copied).join("\n");
-        self.add_warnings(args, copied, outcome.is_ok());
+        let text = self.lines(&options, copied).join("\n");
+        self.add_warnings(&options, copied, outcome.is_ok());
         let warnings: Vec<_> = self
             .warnings
             .iter()
@@ -71,14 +74,14 @@ impl Report<'_> {
         outcome
     }
 
-    fn lines(&self, args: &ArgMatches, copied: u64) -> Vec<String> {
-        let is_dry_run = args.get_flag("dry-run");
+    fn lines(&self, options: &CopyFlags, copied: u64) -> Vec<String> {
+        let is_dry_run = options.dry_run;
         let verb = |done, planned| if is_dry_run { planned } else { done };
         let targets =
             self.copier
                 .partitioners()
                 .map(|(topic, _)| match self.sender.copied.get(topic) {
-                    Some(count) if args.get_flag("redrive") => format!("{topic} ({count})"),
+                    Some(count) if options.redrive => format!("{topic} ({count})"),
                     _ => topic.to_owned(),
                 });
         let targets = Some(some_of(targets)).filter(|targets| !targets.is_empty());
@@ -138,7 +141,7 @@ impl Report<'_> {
         lines
     }
 
-    fn add_warnings(&mut self, args: &ArgMatches, copied: u64, is_complete: bool) {
+    fn add_warnings(&mut self, options: &CopyFlags, copied: u64, is_complete: bool) {
         let untranslated = self.copier.untranslated_ids();
         if untranslated > 0 {
             self.warnings.push(format!(
@@ -153,12 +156,12 @@ impl Report<'_> {
                     .to_owned(),
             );
         }
-        let has_group = args.contains_id("group");
+        let has_group = options.group.is_some();
         let repeatable = self.sender.repeatable();
-        if args.get_flag("dry-run") || copied + repeatable == 0 {
+        if options.dry_run || copied + repeatable == 0 {
             return;
         }
-        if !has_group && (!is_complete || args.get_flag("redrive")) {
+        if !has_group && (!is_complete || options.redrive) {
             self.warnings.push(
                 "a second run would send these records again; with --group it resumes instead"
                     .to_owned(),

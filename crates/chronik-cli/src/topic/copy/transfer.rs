@@ -14,10 +14,13 @@ use tokio::time::{Instant, sleep};
 
 use super::claim::Claim;
 use super::explain;
+use super::options::CopyFlags;
+use super::options::RangeFlags;
 use super::ranges::Ranges;
 use super::reader::{MERGED_PARTITIONS_MAX, Reader};
 use super::report::{Report, Skipped};
 use super::sender::{Origin, Sender};
+use crate::args::parsed;
 use crate::consume::last;
 use crate::consume::selection::Selection;
 use crate::output::{note, printable, size};
@@ -72,8 +75,8 @@ impl Transfer {
                 .iter()
                 .map(|(id, offsets)| (*id, offsets.start))
                 .collect(),
-            left: args.get_one("count").copied().unwrap_or(u64::MAX),
-            is_forced: args.get_flag("force"),
+            left: parsed::<RangeFlags>(args).count.unwrap_or(u64::MAX),
+            is_forced: parsed::<CopyFlags>(args).force,
             skipped: Skipped::default(),
             progress: ProgressLine::new(args),
             reported_at: Instant::now(),
@@ -83,13 +86,15 @@ impl Transfer {
     }
 
     pub(super) async fn run(mut self, args: &ArgMatches, target: Client) -> Outcome {
-        let newest = self.newest(args).await?;
-        self.check(newest.as_deref(), args.get_flag("redrive"))
+        let flags: CopyFlags = parsed(args);
+        let range: RangeFlags = parsed(args);
+        let newest = self.newest(&range).await?;
+        self.check(newest.as_deref(), flags.redrive)
             .await
             .map_err(|cause| failure(format!("nothing was copied: {}", cause.message)))?;
         // This fails before anything is written if the group has members, or the user may not commit to it.
-        if !args.get_flag("dry-run") {
-            if let Some(group) = args.get_one::<String>("group") {
+        if !flags.dry_run {
+            if let Some(group) = &flags.group {
                 self.claim = Some(Box::pin(Claim::take(&self.source, group, &self.ranges)).await?);
             }
             let producer = Producer::new(target, self.copier.producer_options()).await;
@@ -126,8 +131,8 @@ impl Transfer {
     }
 
     /// The records of `--last`.
-    async fn newest(&mut self, args: &ArgMatches) -> Result<Option<Vec<FetchedRecord>>, Failure> {
-        let Some(count) = args.get_one::<u32>("last") else {
+    async fn newest(&mut self, flags: &RangeFlags) -> Result<Option<Vec<FetchedRecord>>, Failure> {
+        let Some(count) = flags.last.as_ref() else {
             return Ok(None);
         };
         let bounds = self
