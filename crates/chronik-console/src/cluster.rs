@@ -17,7 +17,7 @@ use chronik_client::{
 use chronik_controller::acl::AclOperation;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::{BatchError, Request, generated as m};
-use chronik_types::{CollectBTree, NodeId};
+use chronik_types::{AnyError, CollectBTree, NodeId};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -146,12 +146,12 @@ impl Cluster {
         }
         let mut reports = BTreeMap::new();
         for (node, response) in pending.join_all().await {
-            let response = response.unwrap_or_else(|_| Err("no response in time".to_owned()));
-            let parse = |bytes: Bytes| serde_json::from_slice(&bytes).map_err(|e| e.to_string());
+            let response = response.unwrap_or_else(|_| Err("no response in time".into()));
+            let parse = |bytes: Bytes| Ok(serde_json::from_slice(&bytes)?);
             match response.and_then(parse) {
                 Ok(Value::Null) => return Err(ApiError::cluster_denied()),
                 Ok(report) => drop(reports.insert(node, report)),
-                Err(reason) => unavailable.add_reason(node, reason),
+                Err(reason) => unavailable.add_reason(node, reason.to_string()),
             }
         }
         Ok(reports)
@@ -168,10 +168,10 @@ impl fmt::Debug for AsUser {
 }
 
 impl Transport for AsUser {
-    fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>> {
         match node_at(addr) {
             Some(node) => self.0.send(node, NodeRequest::Kafka(request)),
-            None => Box::pin(std::future::ready(Err("no such node".to_owned()))),
+            None => Box::pin(std::future::ready(Err("no such node".into()))),
         }
     }
 }

@@ -10,7 +10,7 @@ use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::{Request, Response};
 use chronik_remote::CatalogTopic;
-use chronik_types::{NodeId, Principal, Uuid};
+use chronik_types::{AnyError, NodeId, Principal, Uuid};
 
 /// The node whose HTTP listener serves the console.
 pub trait Node: Send + Sync {
@@ -109,7 +109,7 @@ pub trait User: Send + Sync {
 
     /// The topics in the backup that the user may describe, including deleted ones. An error says why they cannot be
     /// listed.
-    fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>>;
+    fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, AnyError>>;
 
     /// Whether the built-in schema registry is in use.
     fn has_registry(&self) -> bool;
@@ -119,7 +119,8 @@ pub trait User: Send + Sync {
 
     /// Sends a request to a node as this user. An error says why there is no response. In Kafka responses, each broker
     /// has the address `node-ID:0`.
-    fn send(&self, to: NodeId, request: NodeRequest) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn send(&self, to: NodeId, request: NodeRequest)
+    -> BoxFuture<'static, Result<Bytes, AnyError>>;
 }
 
 /// A request to one node.

@@ -108,8 +108,13 @@ pub fn validate_broker<'a>(
     Ok(())
 }
 
+/// An entry of `max.connections.per.ip.overrides` that cannot be read.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0:?} is not ADDRESS:COUNT; host names are not supported")]
+pub struct InvalidOverride(String);
+
 /// Reads `max.connections.per.ip.overrides`: comma-separated `ADDRESS:COUNT` pairs.
-pub fn parse_per_ip_overrides(text: &str) -> Result<BTreeMap<IpAddr, u32>, String> {
+pub fn parse_per_ip_overrides(text: &str) -> Result<BTreeMap<IpAddr, u32>, InvalidOverride> {
     let pair = |pair: &str| {
         let (address, count) = pair.rsplit_once(':')?;
         Some((parse_address(address.trim())?, count.trim().parse().ok()?))
@@ -118,17 +123,15 @@ pub fn parse_per_ip_overrides(text: &str) -> Result<BTreeMap<IpAddr, u32>, Strin
         .split(',')
         .map(str::trim)
         .filter(|text| !text.is_empty());
-    let invalid =
-        |text: &str| format!("{text:?} is not ADDRESS:COUNT; host names are not supported");
     pairs
-        .map(|text| pair(text).ok_or_else(|| invalid(text)))
+        .map(|text| pair(text).ok_or_else(|| InvalidOverride(text.to_owned())))
         .collect()
 }
 
 /// Checks `max.connections.per.ip` together with its overrides. The error names the setting.
 pub fn check_per_ip_limits(limit: &str, overrides: &str) -> Result<(), (&'static str, String)> {
-    let overrides =
-        parse_per_ip_overrides(overrides).map_err(|why| (MAX_CONNECTIONS_PER_IP_OVERRIDES, why))?;
+    let overrides = parse_per_ip_overrides(overrides)
+        .map_err(|why| (MAX_CONNECTIONS_PER_IP_OVERRIDES, why.to_string()))?;
     if limit.trim().parse() == Ok(0) && overrides.is_empty() {
         return Err((
             MAX_CONNECTIONS_PER_IP,

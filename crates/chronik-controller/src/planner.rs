@@ -175,12 +175,12 @@ impl<'a> Planner<'a> {
         self.assign(index, replicas);
     }
 
-    fn mark_unplaced(&mut self, index: Index, reason: String) {
+    fn mark_unplaced(&mut self, index: Index, reason: impl std::fmt::Display) {
         let partition = &self.partitions[index];
         self.unplaced.push(Unplaced {
             topic: self.topics[partition.topic].0.name.to_string(),
             partition: partition.id,
-            reason,
+            reason: reason.to_string(),
         });
     }
 
@@ -220,8 +220,11 @@ impl<'a> Planner<'a> {
     }
 
     /// Picks the node for a new replica. Fails if the partition has no leader to replicate from.
-    fn pick(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
-        self.partitions[index].state.leader.ok_or(OFFLINE)?;
+    fn pick(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, Unplaceable> {
+        self.partitions[index]
+            .state
+            .leader
+            .ok_or(Unplaceable::Offline)?;
         self.best_target(index, replacing)
     }
 
@@ -230,7 +233,7 @@ impl<'a> Planner<'a> {
     /// 2. the node is still in the partition's ISR, so it already has the data;
     /// 3. the node has the fewest replicas of the topic;
     /// 4. the node has the fewest replicas in total.
-    fn best_target(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
+    fn best_target(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, Unplaceable> {
         let partition = &self.partitions[index];
         let free = || self.targets().filter(|n| !partition.replicas.contains(n));
         let best = free()
@@ -251,9 +254,9 @@ impl<'a> Planner<'a> {
             });
             let lacks: Vec<_> = lacks.collect();
             if lacks.is_empty() {
-                "every other node already has a replica, is down or is draining".to_owned()
+                Unplaceable::NoFreeNode
             } else {
-                lacks.join(", ")
+                Unplaceable::NoCapacity(lacks)
             }
         })
     }
@@ -338,7 +341,7 @@ impl<'a> Planner<'a> {
         self.spread_successors_of_moves();
     }
 
-    fn step_towards(&mut self, index: Index, factor: usize) -> Result<(), String> {
+    fn step_towards(&mut self, index: Index, factor: usize) -> Result<(), Unplaceable> {
         let partition = &self.partitions[index];
         if partition.replicas.len() < factor {
             let mut replicas = partition.replicas.clone();
@@ -348,7 +351,7 @@ impl<'a> Planner<'a> {
         }
         // No replica is dropped while the partition has no leader, because the dropped replica might be the only one
         // with all records.
-        let leader = partition.state.leader.ok_or(OFFLINE)?;
+        let leader = partition.state.leader.ok_or(Unplaceable::Offline)?;
         let dropped = partition.replicas.iter().copied().max_by_key(|id| {
             let node = &self.nodes[id];
             let is_weak = (!partition.state.isr.contains(id), !node.is_target);
@@ -356,7 +359,7 @@ impl<'a> Planner<'a> {
             let load = (node.count(partition.topic), node.load.replicas);
             (is_weak, in_rack, *id != leader, load)
         });
-        self.remove(index, dropped.ok_or(OFFLINE)?);
+        self.remove(index, dropped.ok_or(Unplaceable::Offline)?);
         Ok(())
     }
 
@@ -438,3 +441,15 @@ impl<'a> Planner<'a> {
 }
 
 pub(crate) const OFFLINE: &str = "the partition has no leader";
+
+/// Why a replica cannot be placed.
+#[derive(Debug, thiserror::Error)]
+enum Unplaceable {
+    #[error("{OFFLINE}")]
+    Offline,
+    #[error("every other node already has a replica, is down or is draining")]
+    NoFreeNode,
+    /// What each free node lacks.
+    #[error("{}", .0.join(", "))]
+    NoCapacity(Vec<String>),
+}

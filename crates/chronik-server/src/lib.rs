@@ -35,8 +35,8 @@ pub use chronik_log::SalvagedLogs;
 pub use chronik_security::audit::AUDIT_LOGGER;
 pub use coordinator::registry::interface::{
     PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,
-    RegistryRequest, RegistryResponse, RegistryRight, RegistrySize, RegistryState, SchemaId,
-    SchemaRegistry, SchemaSource, SchemaUse, SchemaVerdict,
+    RegistryRequest, RegistryResponse, RegistryRight, RegistrySize, RegistryState, Rejection,
+    SchemaId, SchemaRegistry, SchemaSource, SchemaUse, SchemaVerdict,
 };
 pub use diagnostics::EventLog;
 pub use listener::forwarded::ConsoleRequest;

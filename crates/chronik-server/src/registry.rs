@@ -26,7 +26,7 @@ use chronik_controller::MetadataImage;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task;
 use chronik_security::audit::Caller;
-use chronik_types::{LeaderEpoch, NodeId, Principal};
+use chronik_types::{AnyError, LeaderEpoch, NodeId, Principal};
 
 use self::metrics::RegistryMetrics;
 use self::validation::SchemaValidation;
@@ -160,8 +160,8 @@ impl Registry {
     }
 
     /// Serves the request of another node.
-    pub(crate) async fn serve_peer(self: &Arc<Self>, body: &Bytes) -> Result<Bytes, String> {
-        match wire::decode_call(body).map_err(|error| error.to_string())? {
+    pub(crate) async fn serve_peer(self: &Arc<Self>, body: &Bytes) -> Result<Bytes, AnyError> {
+        match wire::decode_call(body)? {
             Call::Http(call) => Ok(wire::encode_outcome(&self.lead(&call).await)),
             Call::GroupCheck => self.serve_group_check().await,
             Call::RecordCheck => self.serve_record_check().await,

@@ -50,6 +50,7 @@ use chronik_controller::MetadataImage;
 use chronik_io::store::Store;
 use chronik_io::sync::Mutex;
 use chronik_remote::{Archive, ArchiveError, CatalogTopic, Counters, PartitionKey};
+use chronik_types::AnyError;
 use tokio::sync::Notify;
 
 pub(crate) use self::flush::Unflushed;
@@ -106,10 +107,10 @@ impl Remote {
     }
 
     /// The topics in the store's newest catalog, or the reason why it cannot be read.
-    pub(crate) async fn restorable_topics(&self) -> Result<Vec<CatalogTopic>, String> {
+    pub(crate) async fn restorable_topics(&self) -> Result<Vec<CatalogTopic>, AnyError> {
         let archive = self.archive().ok_or("the node has no chronik.remote.url")?;
         let topics = catalog::restorable_topics(archive).await;
-        topics.map_err(|error| error.to_string())
+        Ok(topics?)
     }
 
     /// The newest readable metadata of each other cluster in the store.

@@ -28,7 +28,7 @@ use chronik_protocol::generated::describe_tables_response::TableReport;
 use chronik_protocol::generated::{
     EraseTableRowsRequest, EraseTableRowsResponse, InspectTableResponse,
 };
-use chronik_types::{CollectBTree, NodeId};
+use chronik_types::{AnyError, CollectBTree, NodeId};
 use prometheus_client::metrics::MetricType;
 use tokio::sync::watch;
 
@@ -67,7 +67,7 @@ pub trait TableEngine: Send + Sync {
         &'a self,
         topic: &'a str,
         before_ms: Option<i64>,
-    ) -> BoxFuture<'a, Result<InspectTableResponse, String>>;
+    ) -> BoxFuture<'a, Result<InspectTableResponse, AnyError>>;
     /// Serves a request to the REST catalog. `target` is the URL path relative to the catalog's base path, including
     /// the query string.
     fn serve_catalog<'a>(
@@ -85,7 +85,7 @@ pub trait NodeAccess: Send + Sync {
     fn id(&self) -> NodeId;
 
     /// Sends a Kafka request to a node. The error explains why there is no response.
-    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>>;
 
     /// Whether the built-in schema registry is in use.
     fn has_registry(&self) -> bool;

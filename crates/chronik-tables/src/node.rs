@@ -9,13 +9,13 @@ use chronik_client::{
 };
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::Registry;
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 
 /// The node that a writer runs on.
 pub trait Node: Send + Sync {
     fn id(&self) -> NodeId;
     /// Sends a Kafka request to node `to`. The error is the reason why there is no response.
-    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>>;
     /// The schema registry for one round. Without a registry, the round's rows have no typed columns.
     fn registry(&self) -> Option<Registry>;
 }

@@ -45,3 +45,6 @@ pub use topic_name::{CONSUMER_OFFSETS, InvalidTopicName, TopicName};
 pub use transaction::{
     IsolationLevel, TRANSACTION_STATE, TransactionMarker, TransactionResult, TransactionVersion,
 };
+
+/// An error whose text is only logged, or sent to a peer or a user. An error that a caller acts on has its own type.
+pub type AnyError = Box<dyn std::error::Error + Send + Sync>;

@@ -10,8 +10,8 @@ use chronik_io::ExitCode;
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::Registry;
 use chronik_server::{FilesStatus, MetadataImage, Node, StartupAccess};
-use chronik_types::NodeId;
 use chronik_types::words::some_of;
+use chronik_types::{AnyError, NodeId};
 use tokio::sync::Notify;
 
 use crate::registry::BuiltIn;
@@ -90,7 +90,7 @@ impl LocalNode {
 }
 
 impl OwnNode for LocalNode {
-    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>> {
         self.node.client.send(to, request)
     }
 
@@ -109,7 +109,7 @@ impl OwnNode for LocalNode {
         Box::pin(self.node.current_image())
     }
 
-    fn other_backups(&self) -> BoxFuture<'_, Result<Vec<MetadataImage>, String>> {
+    fn other_backups(&self) -> BoxFuture<'_, Result<Vec<MetadataImage>, AnyError>> {
         Box::pin(self.node.other_backups())
     }
 

@@ -25,6 +25,7 @@ const SERVER: Server = Server {
             &chronik_io::fs::RealDisk::new(),
             &chronik_io::Clock::real(),
         )
+        .map_err(|error| error.to_string())
     },
 };
 

@@ -14,7 +14,7 @@ use chronik_console::{
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
 use chronik_settings::NodeConfig;
-use chronik_types::{NodeId, Principal};
+use chronik_types::{AnyError, NodeId, Principal};
 
 /// Creates the console for a node with these settings. Returns `None` if the console is off.
 pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Option<Console> {
@@ -188,7 +188,7 @@ impl chronik_console::User for User {
         self.0.is_tiered(topic)
     }
 
-    fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>> {
+    fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, AnyError>> {
         self.0.restorable_topics()
     }
 
@@ -200,7 +200,11 @@ impl chronik_console::User for User {
         crate::registry::call(request, |request| self.0.call_registry(request))
     }
 
-    fn send(&self, to: NodeId, request: NodeRequest) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn send(
+        &self,
+        to: NodeId,
+        request: NodeRequest,
+    ) -> BoxFuture<'static, Result<Bytes, AnyError>> {
         let request = match request {
             NodeRequest::Kafka(bytes) => ConsoleRequest::Kafka(bytes),
             NodeRequest::Report(Report::Traffic) => ConsoleRequest::Traffic,

@@ -8,6 +8,7 @@ use chronik_registry::{Environment, Operation, Request, Right, State, Strategy, 
 use chronik_registry_client as client;
 use chronik_schema::wire::{self, Framed};
 use chronik_schema::{Format, Import, Schema};
+use chronik_server::Rejection;
 use chronik_server::acl::AclOperation;
 use chronik_server::{
     NodeAccess, PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,
@@ -45,14 +46,15 @@ impl SchemaRegistry for Registry {
         }
     }
 
-    fn parse(&self, source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
+    fn parse(&self, source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, Rejection> {
         let format = Format::from_name(&source.format);
-        let format = format.ok_or_else(|| format!("its schema has the type {}", source.format))?;
+        let format = format
+            .ok_or_else(|| Rejection(format!("its schema has the type {}", source.format)))?;
         let imports = source.imports.iter().cloned();
         let imports: Vec<_> = imports.map(|(name, text)| Import { name, text }).collect();
         match Schema::parse(format, &source.text, &imports) {
             Ok(schema) => Ok(Arc::new(Parsed(schema))),
-            Err(error) => Err(format!("its schema cannot be parsed: {error}")),
+            Err(error) => Err(Rejection(format!("its schema cannot be parsed: {error}"))),
         }
     }
 }
@@ -64,10 +66,15 @@ impl PayloadSchema for Parsed {
         self.0.compile()
     }
 
-    fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String> {
-        let framed = Framed::split(header, data).map_err(|error| error.to_string())?;
+    fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), Rejection> {
+        let framed = Framed::split(header, data).map_err(|error| Rejection(error.to_string()))?;
         let checked = self.0.validate(&framed.payload());
-        checked.map_err(|error| format!("it does not conform to schema {}: {error}", framed.id))
+        checked.map_err(|error| {
+            Rejection(format!(
+                "it does not conform to schema {}: {error}",
+                framed.id
+            ))
+        })
     }
 }
 
@@ -122,9 +129,9 @@ impl RegistryState for Schemas {
             context: Some(&used.context),
         };
         if !used.wants_source {
-            return self.0.check_id(id, usage).map(|()| None);
+            return self.0.check_id(id, usage).map(|()| None).map_err(Rejection);
         }
-        let source = self.0.source(id, usage)?;
+        let source = self.0.source(id, usage).map_err(Rejection)?;
         let imports = source.imports.into_iter();
         Ok(Some(SchemaSource {
             format: source.format.name().to_owned(),

@@ -15,7 +15,7 @@ use chronik_server::{CatalogResponse, NodeAccess, TableEngine, TableViewer};
 use chronik_settings::{ExternalRegistry, NodeConfig};
 use chronik_tables::catalog::{self, Catalog};
 use chronik_tables::{Assignments, Writer};
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 use tokio::sync::watch;
 
 use crate::registry::BuiltIn;
@@ -77,8 +77,8 @@ impl TableEngine for Engine {
         &'a self,
         topic: &'a str,
         before_ms: Option<i64>,
-    ) -> BoxFuture<'a, Result<InspectTableResponse, String>> {
-        Box::pin(self.catalog.inspect(topic, before_ms))
+    ) -> BoxFuture<'a, Result<InspectTableResponse, AnyError>> {
+        Box::pin(async move { Ok(self.catalog.inspect(topic, before_ms).await?) })
     }
 
     fn serve_catalog<'a>(
@@ -101,7 +101,7 @@ impl chronik_tables::Node for Node {
         self.0.id()
     }
 
-    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>> {
         self.0.send(to, request)
     }
 

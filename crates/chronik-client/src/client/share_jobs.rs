@@ -116,6 +116,13 @@ impl Client {
                 {
                     chunks.push_back((jobs, true))
                 }
+                // The first request has discarded the jobs, and the second has only saved that.
+                Ok(_) if is_repeated => {
+                    changed += jobs
+                        .iter()
+                        .map(|(offsets, _)| offsets.end - offsets.start)
+                        .sum::<i64>()
+                }
                 altered => changed += altered?,
             }
         }

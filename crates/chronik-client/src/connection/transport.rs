@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::Rope;
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 use tokio::sync::mpsc;
 
 use super::Shared;
@@ -20,7 +20,7 @@ const SIZE_BYTES: usize = 4;
 pub trait Transport: fmt::Debug + Send + Sync {
     /// Delivers a request to the node at `addr`, and returns the response. Neither the request nor the response has a
     /// size prefix. An error closes the connection.
-    fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>>;
 }
 
 /// Creates a transport for a client inside a node, which reaches the other nodes by their ids.
@@ -30,7 +30,7 @@ pub fn node_transport(
     Arc::new(ByNode(Box::new(send)))
 }
 
-type Response = BoxFuture<'static, Result<Bytes, String>>;
+type Response = BoxFuture<'static, Result<Bytes, AnyError>>;
 
 struct ByNode(Box<dyn Fn(NodeId, Bytes) -> Response + Send + Sync>);
 
@@ -44,7 +44,7 @@ impl Transport for ByNode {
     fn call(&self, addr: &str, request: Bytes) -> Response {
         match node_at(addr) {
             Some(node) => self.0(node, request),
-            None => Box::pin(std::future::ready(Err("no such node".to_owned()))),
+            None => Box::pin(std::future::ready(Err("no such node".into()))),
         }
     }
 }
@@ -72,7 +72,7 @@ pub(super) async fn carry(
         let request = frame.into_bytes().slice(SIZE_BYTES..);
         let response = match transport.call(&shared.addr, request).await {
             Ok(response) => response,
-            Err(reason) => return shared.closed(reason),
+            Err(reason) => return shared.closed(reason.to_string()),
         };
         let id = response.first_chunk().copied().map(i32::from_be_bytes);
         match id.and_then(|id| shared.take(id)) {

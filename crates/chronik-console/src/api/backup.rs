@@ -85,7 +85,7 @@ pub(super) async fn deleted_topics(call: &Call) -> Outcome {
 
 pub(super) async fn restorable_topics(call: &Call) -> Result<Vec<CatalogTopic>, ApiError> {
     let topics = timeout(STORE_TIMEOUT, call.user.restorable_topics()).await;
-    let topics = topics.unwrap_or_else(|_| Err("the store did not respond in time".to_owned()));
+    let topics = topics.unwrap_or_else(|_| Err("the store did not respond in time".into()));
     topics.map_err(|reason| {
         let node = call.user.node_id();
         ApiError::unavailable(format!("node {node} cannot read the backup: {reason}"))

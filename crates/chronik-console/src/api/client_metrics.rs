@@ -42,8 +42,9 @@ pub(super) async fn describe(call: &Call) -> Outcome {
     let request = NodeRequest::Report(Report::ClientMetrics(id));
     let failed = |why: String| ApiError::unavailable(format!("node {node} did not respond: {why}"));
     let response = call.user.send(NodeId::new(node), request).await;
-    let mut report: Value = serde_json::from_slice(&response.map_err(failed)?)
-        .map_err(|error| failed(error.to_string()))?;
+    let mut report: Value =
+        serde_json::from_slice(&response.map_err(|error| failed(error.to_string()))?)
+            .map_err(|error| failed(error.to_string()))?;
     if report.is_null() {
         return Err(ApiError::cluster_denied());
     }

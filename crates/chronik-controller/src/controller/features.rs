@@ -31,15 +31,7 @@ pub(super) fn update(
     let mut made = Vec::new();
     for update in updates.into_values() {
         let current = image.feature(&update.feature).unwrap_or_default();
-        let checked = check(settings, image, update, current);
-        checked.map_err(|why| {
-            ApiError::new(
-                ErrorCode::InvalidUpdateVersion,
-                format!(
-                    "The update failed for all features since the following feature had an error: {why}"
-                ),
-            )
-        })?;
+        check(settings, image, update, current)?;
         if update.level != current && !request.validate_only {
             made.push(MetadataRecord::FeatureLevelSet {
                 name: update.feature.clone(),
@@ -57,11 +49,17 @@ fn check(
     image: &MetadataImage,
     update: &FeatureUpdate,
     current: i16,
-) -> Result<(), String> {
+) -> ItemResult<()> {
     let name = &update.feature;
     let level = update.level;
+    let refuse = |why: String| {
+        let message = format!(
+            "The update failed for all features since the following feature had an error: {why}"
+        );
+        Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
+    };
     let invalid = |why: &str| {
-        Err(format!(
+        refuse(format!(
             "Invalid update version {level} for feature {name}. {why}"
         ))
     };
@@ -107,7 +105,7 @@ fn check(
                  information."
             }
         };
-        return Err(format!(
+        return refuse(format!(
             "Unsupported {name} downgrade from {current} to {level}. {why}"
         ));
     }

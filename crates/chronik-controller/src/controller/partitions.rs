@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::capacity::Capacity;
-use super::topics::{check_assignment, excessive, new_partitions, place_checked, with_draining};
+use super::topics::{check_assignment, excessive, new_partitions, place_checked};
 use super::{Controller, check_broker_epoch, election};
 use crate::election::Loss;
 use crate::error::{ApiError, ItemResult};
@@ -106,13 +106,7 @@ fn create_one(
         Some(assignments) => assigned(image, topic, assignments, added, factor)?,
         None => {
             let known = candidates(image, &controller.voters);
-            place_checked(&known, added, factor, random).map_err(|why| {
-                let why = with_draining(image, why);
-                ApiError::new(
-                    ErrorCode::InvalidReplicationFactor,
-                    format!("Unable to replicate the partition {factor} time(s): {why}"),
-                )
-            })?
+            place_checked(image, &known, added, factor, random)?
         }
     };
     capacity.take(placements.iter().flatten())?;

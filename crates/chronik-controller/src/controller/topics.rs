@@ -277,13 +277,7 @@ fn placed(
         set => exactly(set),
     };
     let partitions = usize::try_from(wanted_partitions(controller, topic)).unwrap_or(1);
-    place_checked(&known, partitions, factor.max(1), random).map_err(|why| {
-        let why = with_draining(image, why);
-        ApiError::new(
-            ErrorCode::InvalidReplicationFactor,
-            format!("Unable to replicate the partition {factor} time(s): {why}"),
-        )
-    })
+    place_checked(image, &known, partitions, factor.max(1), random)
 }
 
 /// Appends a note to `why`, the reason for a failed placement, that names the draining brokers which were not counted.
@@ -299,24 +293,31 @@ pub(super) fn with_draining(image: &MetadataImage, why: String) -> String {
     }
 }
 
-/// Places the replicas, or returns the reason why that is impossible.
+/// Places the replicas of new partitions, unless there are too few brokers.
 pub(super) fn place_checked(
+    image: &MetadataImage,
     known: &[crate::placement::Candidate<'_>],
     partitions: usize,
     factor: usize,
     random: &mut dyn Random,
-) -> Result<Vec<Vec<NodeId>>, String> {
-    if !known.iter().any(|candidate| candidate.active) {
-        return Err("All brokers are currently fenced or in controlled shutdown.".to_owned());
-    }
-    if factor > known.len() {
-        return Err(format!(
-            "The target replication factor of {factor} cannot be reached because only {} \
-             broker(s) are registered.",
+) -> ItemResult<Vec<Vec<NodeId>>> {
+    let why = if !known.iter().any(|candidate| candidate.active) {
+        "All brokers are currently fenced or in controlled shutdown.".to_owned()
+    } else if factor > known.len() {
+        format!(
+            "The target replication factor of {factor} cannot be reached because only {} broker(s) are registered.",
             known.len()
-        ));
-    }
-    Ok(place(known, partitions, factor, random))
+        )
+    } else {
+        return Ok(place(known, partitions, factor, random));
+    };
+    Err(ApiError::new(
+        ErrorCode::InvalidReplicationFactor,
+        format!(
+            "Unable to replicate the partition {factor} time(s): {}",
+            with_draining(image, why)
+        ),
+    ))
 }
 
 fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> ItemResult<Vec<Vec<NodeId>>> {
@@ -431,7 +432,13 @@ pub(super) fn new_partitions(
     first: PartitionId,
     placements: Vec<Vec<NodeId>>,
 ) -> impl Iterator<Item = MetadataRecord> {
-    let is_healthy = |node| image.broker(node).is_some_and(|broker| broker.is_healthy());
+    // The same order as in an election.
+    let rank = |node: &NodeId| {
+        let health = image
+            .broker(*node)
+            .map(|broker| (broker.disk_full, broker.has_fault()));
+        (health, image.node_intent(*node).maintenance)
+    };
     (first.get()..).zip(placements).map(move |(id, replicas)| {
         let isr: Vec<_> = replicas
             .iter()
@@ -442,10 +449,7 @@ pub(super) fn new_partitions(
             topic,
             partition: PartitionId::new(id),
             registration: PartitionRegistration {
-                leader: isr
-                    .iter()
-                    .copied()
-                    .min_by_key(|node| (!is_healthy(*node), image.node_intent(*node).maintenance)),
+                leader: isr.iter().copied().min_by_key(rank),
                 replicas,
                 isr,
                 leader_epoch,

@@ -4,7 +4,7 @@
 
 use chronik_types::NodeId;
 
-use super::{Index, Planner};
+use super::{Index, Planner, Unplaceable};
 use crate::image::TopicImage;
 use crate::intent::MoveCause;
 use crate::operation::{Move, Plan};
@@ -58,7 +58,7 @@ impl Planner<'_> {
         (Plan { moves, ..plan }, records)
     }
 
-    fn place_anew(&mut self, index: Index) -> Result<(), String> {
+    fn place_anew(&mut self, index: Index) -> Result<(), Unplaceable> {
         let factor = self.partitions[index].replicas.len();
         let mut replicas = Vec::new();
         self.assign(index, Vec::new());

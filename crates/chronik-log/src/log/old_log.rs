@@ -61,6 +61,13 @@ enum KeptAs {
     Stray,
 }
 
+/// Why an old log could not be loaded.
+enum Unloaded {
+    /// The process has no free file descriptor, which may change.
+    NoDescriptor,
+    Fatal(String),
+}
+
 impl PartitionLog {
     /// Empties the log, and keeps its files as the old log. If an old log already exists, that old log is kept and the
     /// current records are discarded. The caller must not append meanwhile.
@@ -284,17 +291,16 @@ impl PartitionLog {
             let log = Arc::clone(self);
             let journaled = journaled.clone();
             match blocking(move || log.load(journaled)).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => tokio::time::sleep(DESCRIPTOR_RETRY).await,
+                Ok(()) => return Ok(()),
+                Err(Unloaded::NoDescriptor) => tokio::time::sleep(DESCRIPTOR_RETRY).await,
                 Err(_) if self.is_deleted() => return Err(LogError::NotFound),
-                Err(reason) => self.exit(&reason).await,
+                Err(Unloaded::Fatal(reason)) => self.exit(&reason).await,
             }
         }
     }
 
-    /// Recovers the log's directory as at startup, and replaces the in-memory state with the result. Returns false if
-    /// the node is out of file descriptors.
-    fn load(self: &Arc<Self>, journaled: JournalState) -> Result<bool, String> {
+    /// Recovers the log's directory as at startup, and replaces the in-memory state with the result.
+    fn load(self: &Arc<Self>, journaled: JournalState) -> Result<(), Unloaded> {
         let mut traced = JournaledPartition::new(journaled.name.clone(), journaled.class);
         traced.state = Some(journaled);
         let loaded = Self::recover(
@@ -304,15 +310,18 @@ impl PartitionLog {
             &|_| unreachable!("a log without operations reads nothing from the journal"),
             &mut |_, _| Ok(()),
         );
-        if matches!(&loaded, Err(Failed::File(error)) if error.lacks_descriptor()) {
-            return Ok(false);
-        }
         let loaded = loaded.map_err(|failed| match failed {
-            Failed::File(error) => error.to_string(),
-            Failed::Lost(loss) => format!("the old log of {} is corrupt: {loss}", self.dir_name),
+            Failed::File(error) if error.lacks_descriptor() => Unloaded::NoDescriptor,
+            Failed::File(error) => Unloaded::Fatal(error.to_string()),
+            Failed::Lost(loss) => Unloaded::Fatal(format!(
+                "the old log of {} is corrupt: {loss}",
+                self.dir_name
+            )),
         })?;
         let mut state = self.lock();
-        state.check_busy().map_err(|error| error.to_string())?;
+        state
+            .check_busy()
+            .map_err(|error| Unloaded::Fatal(error.to_string()))?;
         state.swap_stored(&mut loaded.lock());
         state.journal.is_created = true;
         state.changes.generation += 1;
@@ -322,7 +331,7 @@ impl PartitionLog {
         // Remove `log-end`, which has a meaning only in an old log's directory.
         let _ = self.remove_if_exists(FILE);
         self.shared.cleaner.add_candidate(self.id(), self);
-        Ok(true)
+        Ok(())
     }
 
     /// Resets the state after the directory was renamed, and notes that an old log exists. This also aborts a running

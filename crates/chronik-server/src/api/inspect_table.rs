@@ -62,7 +62,7 @@ impl Handler for InspectTable {
             }
             .into(),
             // Use an error that clients do not retry, because the node has already waited for the store.
-            Err(reason) => failed(ErrorCode::UnknownServerError, Some(reason)),
+            Err(reason) => failed(ErrorCode::UnknownServerError, Some(reason.to_string())),
         }
     }
 }

@@ -15,6 +15,7 @@ use chronik_controller::{ApiError, IncrementalAlterConfigs, record_losses};
 use chronik_log::{CorruptRange, LogError};
 use chronik_protocol::generated::salvage_logs_response::{DamagedRange, DoubtfulTransaction};
 use chronik_protocol::generated::{SalvageLogsRequest as Request, SalvageLogsResponse as Response};
+use chronik_types::AnyError;
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
@@ -68,7 +69,7 @@ async fn salvage(
     request: &Request,
     partition: &Partition,
     response: &mut Response,
-) -> Result<(), String> {
+) -> Result<(), AnyError> {
     let node = &context.node;
     let (topic_id, index) = partition.key();
     let ranges = unless_busy(context, || partition.survey_damage()).await?;
@@ -178,7 +179,7 @@ async fn salvage(
 
 /// Records in the metadata that a partition is about to lose records. This is needed only if the topic stores schema
 /// ids or producer epochs, and it prevents the lost ids from being assigned again.
-async fn record_loss(context: &Context, partition: &Partition) -> Result<(), String> {
+async fn record_loss(context: &Context, partition: &Partition) -> Result<(), AnyError> {
     if !record_losses::holds_ids(&partition.topic) {
         return Ok(());
     }
@@ -196,9 +197,9 @@ async fn record_loss(context: &Context, partition: &Partition) -> Result<(), Str
         .submit(request, RECORD_TIMEOUT_MS)
         .await
         .map_err(failed)?;
-    results
+    Ok(results
         .into_iter()
-        .try_for_each(|(_, result)| result.map_err(failed))
+        .try_for_each(|(_, result)| result.map_err(failed))?)
 }
 
 fn describe(partition: &Partition, range: &CorruptRange) -> DamagedRange {
@@ -227,7 +228,7 @@ fn describe(partition: &Partition, range: &CorruptRange) -> DamagedRange {
 async fn unless_busy<T, F: Future<Output = Result<T, LogError>>>(
     context: &Context,
     attempt: impl Fn() -> F,
-) -> Result<T, String> {
+) -> Result<T, AnyError> {
     let clock = &context.node.env.clock;
     let deadline = clock.now() + BUSY_MAX;
     loop {
@@ -237,10 +238,10 @@ async fn unless_busy<T, F: Future<Output = Result<T, LogError>>>(
                 return Err(
                     "the log is offline or deleted; for an offline one, stop the node \
                 and run `chronik log salvage`"
-                        .to_owned(),
+                        .into(),
                 );
             }
-            result => return result.map_err(|error| error.to_string()),
+            result => return Ok(result?),
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_types::codec::DecodeError;
-use chronik_types::{NodeId, Offset, PartitionId, TopicId};
+use chronik_types::{AnyError, NodeId, Offset, PartitionId, TopicId};
 
 use super::Broker;
 use super::message_format::MessageFormat;
@@ -83,10 +83,8 @@ impl Broker {
     }
 
     /// Responds to another node's request for log bounds.
-    pub(crate) fn serve_log_bounds(&self, body: &[u8]) -> Result<Bytes, String> {
-        let keys = FORMAT
-            .decode_partitions(body)
-            .map_err(|error| error.to_string())?;
+    pub(crate) fn serve_log_bounds(&self, body: &[u8]) -> Result<Bytes, AnyError> {
+        let keys = FORMAT.decode_partitions(body)?;
         let image = self.image();
         let bounds = keys.into_iter().map(|key| self.local_bounds(&image, key));
         Ok(encode_response(&bounds.collect::<Vec<_>>()))

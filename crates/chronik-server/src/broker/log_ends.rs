@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::{LogEnd, LogEnds};
 use chronik_types::codec::DecodeError;
-use chronik_types::{Offset, PartitionId, TopicId};
+use chronik_types::{AnyError, Offset, PartitionId, TopicId};
 
 use super::Broker;
 use super::message_format::MessageFormat;
@@ -72,10 +72,8 @@ impl Broker {
     }
 
     /// Responds to another node's request for log ends.
-    pub(crate) fn serve_log_ends(&self, body: &[u8]) -> Result<Bytes, String> {
-        let logs = FORMAT
-            .decode_partitions(body)
-            .map_err(|error| error.to_string())?;
+    pub(crate) fn serve_log_ends(&self, body: &[u8]) -> Result<Bytes, AnyError> {
+        let logs = FORMAT.decode_partitions(body)?;
         let ends: Vec<_> = logs.into_iter().map(|log| self.log_end(log)).collect();
         Ok(encode_response(&ends))
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{LogTail, PendingElection};
-use chronik_types::{NodeId, Offset};
+use chronik_types::{AnyError, NodeId, Offset};
 
 use super::Broker;
 use super::message_format::MessageFormat;
@@ -72,10 +72,8 @@ pub(crate) async fn collect(
 }
 
 /// Responds to the controller's request for log tails.
-pub(crate) fn respond(node: &Broker, body: &[u8]) -> Result<Bytes, String> {
-    let logs = FORMAT
-        .decode_partitions(body)
-        .map_err(|error| error.to_string())?;
+pub(crate) fn respond(node: &Broker, body: &[u8]) -> Result<Bytes, AnyError> {
+    let logs = FORMAT.decode_partitions(body)?;
     Ok(FORMAT.encode(|w| w.list(logs.iter(), |w, log| tail_of(node, *log).write(w))))
 }
 

@@ -17,8 +17,8 @@ use chronik_io::task;
 use chronik_security::tls::{TlsStatus, unix_seconds};
 use chronik_settings::INTERNAL_LISTENER;
 use chronik_tls::rustls::pki_types::CertificateDer;
-use chronik_types::NodeId;
 use chronik_types::codec::{DecodeError, Reader, Writer};
+use chronik_types::{AnyError, NodeId};
 
 use super::Broker;
 use super::message_format::MessageFormat;
@@ -77,9 +77,9 @@ impl Broker {
     }
 
     /// Serves another node's request for this node's TLS status, or for its verdict on a certificate.
-    pub(crate) async fn serve_tls_report(&self, body: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn serve_tls_report(&self, body: &[u8]) -> Result<Bytes, AnyError> {
         let candidate = FORMAT.decode(body, |r| r.option(read_candidate));
-        let Some(candidate) = candidate.map_err(|error| error.to_string())? else {
+        let Some(candidate) = candidate? else {
             let status = self.security.tls.status(&self.env.clock).await;
             return Ok(FORMAT.encode(|w| write_status(w, &status)));
         };

@@ -21,7 +21,7 @@ use chronik_io::task;
 use chronik_security::audit::Caller;
 use chronik_security::quota::Mute;
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{NodeId, Principal, SecurityProtocol, Uuid};
+use chronik_types::{AnyError, NodeId, Principal, SecurityProtocol, Uuid};
 use tokio::sync::oneshot;
 
 use crate::api::{self, Answer, ConnectionInfo};
@@ -69,14 +69,14 @@ pub(super) struct Forwarded {
 
 impl Forwarded {
     /// Sends the request to node `to`, which may be this node. The error explains why there is no response.
-    pub(super) async fn send(self, node: &Arc<Services>, to: NodeId) -> Result<Bytes, String> {
+    pub(super) async fn send(self, node: &Arc<Services>, to: NodeId) -> Result<Bytes, AnyError> {
         if to == node.config.node_id {
             return self.serve(node).await;
         }
         let image = node.image();
         let broker = image.broker(to).ok_or("the node is not registered")?;
         if broker.fenced {
-            return Err("the node is fenced".to_owned());
+            return Err("the node is fenced".into());
         }
         let address = node.peers.address(to);
         let address = address.ok_or("the node has no internal listener")?;
@@ -85,12 +85,12 @@ impl Forwarded {
         let response = node.peers.call(to, &address, channel, key, self.encode());
         tokio::select! {
             biased;
-            response = response => response.map_err(|error| error.to_string()),
-            () = node.hang_up_once_fenced(to, channel) => Err("the node is fenced".to_owned()),
+            response = response => Ok(response?),
+            () = node.hang_up_once_fenced(to, channel) => Err("the node is fenced".into()),
         }
     }
 
-    async fn serve(self, node: &Arc<Services>) -> Result<Bytes, String> {
+    async fn serve(self, node: &Arc<Services>) -> Result<Bytes, AnyError> {
         let caller = self.caller();
         let report = match &self.request {
             ConsoleRequest::Kafka(bytes) => {
@@ -100,7 +100,7 @@ impl Forwarded {
                     .await;
             }
             _ if !node.wait_for_acls(&self.principal).await => {
-                return Err("the node has not loaded the ACLs yet".to_owned());
+                return Err("the node has not loaded the ACLs yet".into());
             }
             ConsoleRequest::Traffic => {
                 reports::with_cluster_describe(node, caller, reports::traffic)
@@ -140,14 +140,14 @@ impl Forwarded {
     /// Serves a Kafka request in its own task, which ends when this future is dropped. The separate task keeps the
     /// request running even if the caller stops polling. A suspended request could otherwise hold a permit that other
     /// clients are waiting for.
-    async fn serve_kafka(self, node: Arc<Services>, request: Bytes) -> Result<Bytes, String> {
+    async fn serve_kafka(self, node: Arc<Services>, request: Bytes) -> Result<Bytes, AnyError> {
         let (_waiting, given_up) = oneshot::channel::<()>();
         task::detached(async move {
             let admitted = Box::pin(admit(&node, self.caller(), request));
             tokio::select! {
                 biased;
                 response = node.budgets.threads.run(admitted) => response,
-                _ = given_up => Err("the caller has given up".to_owned()),
+                _ = given_up => Err("the caller has given up".into()),
             }
         })
         .await
@@ -220,20 +220,20 @@ impl Forwarded {
 }
 
 /// Serves the request of another node's console.
-pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes, String> {
-    let forwarded = Forwarded::decode(body).map_err(|error| error.to_string())?;
+pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes, AnyError> {
+    let forwarded = Forwarded::decode(body)?;
     // Enforce this node's login requirement, because the forwarding node may be configured not to require a login.
     if node.config.sasl.is_http_login_required && forwarded.principal == Principal::anonymous() {
-        return Err("the node requires a login".to_owned());
+        return Err("the node requires a login".into());
     }
     if forwarded.principal.is_oidc() && node.config.authorizer.is_none() {
-        return Err("the node has no authorizer, which single sign-on requires".to_owned());
+        return Err("the node has no authorizer, which single sign-on requires".into());
     }
     forwarded.serve(node).await
 }
 
 /// Runs a Kafka request as if it were the only request of a new connection.
-async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, String> {
+async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, AnyError> {
     let frame = Frame::charged(bytes, &node.budgets.requests, node.config.request_bytes_max);
     let frame = frame.await.map_err(|end| end.to_string())?;
     let connection = Arc::new(ConnectionInfo {
@@ -254,9 +254,9 @@ async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result
     let admitted = api::admit(Arc::clone(node), Arc::clone(&connection), frame).await;
     let answer = admitted.map_err(|refused| refused.to_string())?.await;
     let Answer::Reply { reply, held } = answer.map_err(|refused| refused.to_string())? else {
-        return Err("the request has no response".to_owned());
+        return Err("the request has no response".into());
     };
-    let response = reply.into_bytes().await.map_err(|e| e.to_string())?;
+    let response = reply.into_bytes().await?;
     drop(held);
     // Apply a quota by delaying this response. On a real connection, the node would mute the connection instead, to
     // delay the next request. Here there is no next request.

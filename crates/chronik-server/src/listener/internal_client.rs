@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::task::{self, BoxFuture};
-use chronik_types::{NodeId, Principal};
+use chronik_types::{AnyError, NodeId, Principal};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -61,7 +61,7 @@ impl NodeAccess for InternalClient {
         self.node.config.node_id
     }
 
-    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>> {
         let node = Arc::clone(&self.node);
         let forwarded = Forwarded {
             principal: self.principal.clone(),
@@ -69,7 +69,7 @@ impl NodeAccess for InternalClient {
             request: ConsoleRequest::Kafka(request),
         };
         let response = self.on_node(Box::pin(async move { forwarded.send(&node, to).await }));
-        Box::pin(async move { response.await.unwrap_or_else(|| Err(ABORTED.to_owned())) })
+        Box::pin(async move { response.await.unwrap_or_else(|| Err(ABORTED.into())) })
     }
 
     fn has_registry(&self) -> bool {

@@ -20,7 +20,7 @@ use chronik_io::{Rng, task};
 use chronik_raft::{Member, RaftNode};
 use chronik_tls::{ReadHalf, TlsContext, WriteHalf};
 use chronik_types::codec::Reader;
-use chronik_types::{BrokerEpoch, ClusterId};
+use chronik_types::{AnyError, BrokerEpoch, ClusterId};
 use tokio::io::BufReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
@@ -103,7 +103,7 @@ impl PeerContext {
     }
 
     /// Returns a refusal if the caller is not allowed to make the request, or `None` if the request is allowed.
-    fn refuse(&self, accepted: &Accepted, request: &Request) -> Option<Result<Bytes, String>> {
+    fn refuse(&self, accepted: &Accepted, request: &Request) -> Option<Result<Bytes, AnyError>> {
         if accepted.has_secret {
             return None;
         }
@@ -120,7 +120,7 @@ impl PeerContext {
             return None;
         }
         if verdict == Admission::Undecided {
-            return Some(Err(NOT_JOINED.to_owned()));
+            return Some(Err(NOT_JOINED.into()));
         }
         let member = caller.peer.member;
         let is_removed = self
@@ -135,7 +135,7 @@ impl PeerContext {
         if self.refused.should_log(member, String::new()) {
             tracing::warn!(event = "non_member_refused", %member, "{why}");
         }
-        Some(Err(why))
+        Some(Err(why.into()))
     }
 }
 
@@ -392,39 +392,42 @@ async fn serve_replica_fetches(
     }
 }
 
-fn probe(context: &PeerContext, peer: Identity, request: &Request) -> Result<Bytes, String> {
+fn probe(context: &PeerContext, peer: Identity, request: &Request) -> Result<Bytes, AnyError> {
     if PeerApiKey::from_code(request.key) != Some(PeerApiKey::Probe) {
-        return Err(unexpected(request));
+        return Err(unexpected(request).into());
     }
     if peer.cluster_id != *context.cluster_id.borrow() {
-        return Err("this node belongs to a different cluster".to_owned());
+        return Err("this node belongs to a different cluster".into());
     }
-    context
+    Ok(context
         .node
         .cluster_health
-        .respond(peer.member.node_id, &request.body)
-        .map_err(|error| error.to_string())
+        .respond(peer.member.node_id, &request.body)?)
 }
 
-async fn metadata(context: &PeerContext, request: Request) -> Result<Bytes, String> {
+async fn metadata(context: &PeerContext, request: Request) -> Result<Bytes, AnyError> {
     let Some(PeerApiKey::Raft(kind)) = PeerApiKey::from_code(request.key) else {
-        return Err(unexpected(&request));
+        return Err(unexpected(&request).into());
     };
     if context.cluster_id.borrow().is_none() {
-        return Err(NOT_JOINED.to_owned());
+        return Err(NOT_JOINED.into());
     }
     let responded = context.raft.handle_rpc(kind, request.body).await;
-    responded.map_err(|error| error.to_string())
+    Ok(responded?)
 }
 
-async fn control(context: &PeerContext, peer: Identity, request: Request) -> Result<Bytes, String> {
+async fn control(
+    context: &PeerContext,
+    peer: Identity,
+    request: Request,
+) -> Result<Bytes, AnyError> {
     let body = &request.body[..];
     let ours = *context.cluster_id.borrow();
     let is_other = peer.cluster_id.is_some() && peer.cluster_id != ours;
     match PeerApiKey::from_code(request.key) {
         Some(PeerApiKey::Introduce) => {
             let responded = context.formation.handle_introduction(body);
-            responded.map_err(|error| error.to_string())
+            Ok(responded?)
         }
         Some(PeerApiKey::Form) => {
             // This runs in its own task, so that a closed connection cannot cancel the formation halfway.
@@ -432,25 +435,25 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
             let body = request.body.clone();
             let accepted =
                 chronik_io::task::spawn(async move { formation.handle_form(&body).await });
-            accepted.await.map_err(|error| error.to_string())?
+            accepted.await?
         }
         // Refuse callers from another cluster. The secret alone does not keep such callers out, because two clusters
         // may share a secret. A caller may reach this node by mistake if this node's address earlier belonged to a node
         // of the caller's cluster.
-        Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
+        Some(_) if is_other => Err("this node belongs to a different cluster".into()),
         Some(PeerApiKey::Protections) => {
             let protections = ours.map(|_| context.node.data_dir.protections().to_string());
             Ok(protections.unwrap_or_default().into())
         }
         Some(PeerApiKey::Submit) => {
             let responded = controller_client::answer(&context.controller, body).await;
-            responded.map_err(|error| error.to_string())
+            Ok(responded?)
         }
         Some(PeerApiKey::Heartbeat) => {
             let mut reader = Reader::new(body);
-            let broker_epoch = reader.u64().map_err(|error| error.to_string())?;
+            let broker_epoch = reader.u64()?;
             if !context.raft.leadership().borrow().is_local {
-                return Err("this node is not the controller".to_owned());
+                return Err("this node is not the controller".into());
             }
             let now = context.replicas.replication().clock.now();
             let node = peer.member.node_id;
@@ -474,7 +477,7 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
                 context.node.remote.status(&image),
                 body,
             );
-            report.map_err(|error| error.to_string())
+            Ok(report?)
         }
         Some(PeerApiKey::TlsReport) => Box::pin(context.node.serve_tls_report(body)).await,
         Some(PeerApiKey::RangeFetch) => range_fetch::respond(&context.replicas, body).await,
@@ -499,20 +502,16 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
         Some(PeerApiKey::Survey) => Ok(context.recovery.handle_survey()),
         Some(PeerApiKey::ReserveRecovery) => context.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {
-            let join = Join::decode(body).map_err(|error| error.to_string())?;
+            let join = Join::decode(body)?;
             membership::handle_join(&context.raft, &context.peers, join).await
         }
         Some(PeerApiKey::DescribeQuorum) => quorum::answer(&context.raft, &context.peers),
         Some(PeerApiKey::ConfirmQuorum) => {
-            context
-                .raft
-                .read_barrier()
-                .await
-                .map_err(|error| error.to_string())?;
+            context.raft.read_barrier().await?;
             quorum::answer(&context.raft, &context.peers)
         }
         Some(PeerApiKey::Raft(_) | PeerApiKey::ReplicaFetch | PeerApiKey::Probe) | None => {
-            Err(unexpected(&request))
+            Err(unexpected(&request).into())
         }
     }
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use chronik_controller::BrokerRegistration;
 use chronik_io::task::BoxFuture;
 use chronik_security::sessions::{Digest, Grant, Origin, Session, Standing};
-use chronik_types::{LogIndex, NodeId};
+use chronik_types::{AnyError, LogIndex, NodeId};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -118,8 +118,8 @@ pub(super) async fn end(node: &Arc<Broker>, token: &Token) -> bool {
 }
 
 /// Serves the request of another node.
-pub(super) async fn respond(node: &Arc<Broker>, body: &[u8]) -> Result<Bytes, String> {
-    let (key, request) = Request::decode(body).map_err(|error| error.to_string())?;
+pub(super) async fn respond(node: &Arc<Broker>, body: &[u8]) -> Result<Bytes, AnyError> {
+    let (key, request) = Request::decode(body)?;
     Ok(serve(node, key, request).await.encode())
 }
 

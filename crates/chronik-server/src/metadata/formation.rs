@@ -34,7 +34,9 @@ use chronik_raft::{Address, Member, QuorumState, RaftNode, TransportFuture};
 use chronik_settings::NodeConfig;
 use chronik_settings::{ANY_NODE, Voter};
 use chronik_types::codec::DecodeError;
-use chronik_types::{BrokerEpoch, ClusterId, CollectBTree, DirectoryId, Instant, NodeId, Uuid};
+use chronik_types::{
+    AnyError, BrokerEpoch, ClusterId, CollectBTree, DirectoryId, Instant, NodeId, Uuid,
+};
 use tokio::sync::watch;
 
 use crate::metadata::broker_sessions::PAUSE;
@@ -459,7 +461,7 @@ impl Formation {
         if let Err(why) = self.join(wanted, may).await
             && !is_member(self.data_dir.membership().await)
         {
-            return Waiting::Refused(why);
+            return Waiting::Refused(why.to_string());
         }
         let join = Join {
             member: self.raft.member(),
@@ -494,7 +496,7 @@ impl Formation {
             initiator: Some(self.raft.member()),
         };
         let joined = self.join(wanted, |was| was.cluster_id.is_none()).await;
-        joined.map_err(Waiting::Refused)?;
+        joined.map_err(|why| Waiting::Refused(why.to_string()))?;
         Ok(cluster_id)
     }
 
@@ -558,11 +560,11 @@ impl Formation {
 
     /// Accepts a proposed cluster, or returns the reason for refusing it. The acceptance is durable before this
     /// returns.
-    pub(crate) async fn handle_form(&self, body: &[u8]) -> Result<Bytes, String> {
-        let form = Form::decode(body).map_err(|error| error.to_string())?;
+    pub(crate) async fn handle_form(&self, body: &[u8]) -> Result<Bytes, AnyError> {
+        let form = Form::decode(body)?;
         let me = self.raft.member();
         if !form.members.contains_key(&me) {
-            return Err(format!("{me} is not a member of the proposed cluster"));
+            return Err(format!("{me} is not a member of the proposed cluster").into());
         }
         let wanted = Membership {
             cluster_id: Some(form.cluster_id),
@@ -583,7 +585,7 @@ impl Formation {
         &self,
         wanted: Membership,
         may: impl FnOnce(Membership) -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), AnyError> {
         let mut has_left = false;
         let may = |was: Membership| {
             let may = may(was);
@@ -602,7 +604,7 @@ impl Formation {
             return Err(format!(
                 "this data directory belongs to cluster {ours}, proposed by {by}; start that node too, or start with \
                  an empty data directory"
-            ));
+            ).into());
         }
         if let Some(cluster_id) = now.cluster_id {
             self.raft.set_cluster_id(cluster_id);

@@ -48,7 +48,7 @@ pub(crate) async fn refuse(mut socket: Stream, member: Member) -> io::Result<()>
     );
     loop {
         let request = frame::read_request(&mut socket).await?;
-        let reply = Reply::new(request.correlation, Err(LOST_VOTER.to_owned()));
+        let reply = Reply::new(request.correlation, Err(LOST_VOTER.into()));
         frame::write_response(&mut socket, &reply).await?;
     }
 }

@@ -22,7 +22,7 @@ use chronik_raft::{
     Address, Member, MembershipError, QuorumState, RaftNode, read_member, write_member,
 };
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{BrokerEpoch, CollectBTree, DirectoryId, Instant, NodeId};
+use chronik_types::{AnyError, BrokerEpoch, CollectBTree, DirectoryId, Instant, NodeId};
 use tokio::sync::watch;
 
 use super::successor::Successors;
@@ -117,7 +117,7 @@ pub(crate) async fn handle_join(
     raft: &RaftNode,
     peers: &Peers,
     join: Join,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, AnyError> {
     let quorum = raft.metrics();
     let leadership = quorum.leadership;
     let leader = leadership
@@ -135,9 +135,7 @@ pub(crate) async fn handle_join(
         if is_member && !join.broker_epoch.is_some_and(is_stale) {
             peers.note_address(join.member, join.address);
         }
-        return Err(
-            "the metadata quorum has no leader: it needs a majority of the voters".to_owned(),
-        );
+        return Err("the metadata quorum has no leader: it needs a majority of the voters".into());
     };
     if leadership.is_local {
         if join.broker_epoch.is_some_and(is_stale) {
@@ -152,9 +150,7 @@ pub(crate) async fn handle_join(
         }
         let added = raft.add_learner(join.member, Address(join.address));
         let added = tokio::time::timeout(CHANGE_MAX, added).await;
-        added
-            .map_err(|_| "the metadata quorum did not commit the change in time".to_owned())?
-            .map_err(|error| error.to_string())?;
+        added.map_err(|_| "the metadata quorum did not commit the change in time".to_owned())??;
         tracing::info!(event = "member_added", member = %join.member, "added an observer to the metadata quorum");
         return Ok(Joined::Member.encode());
     }
@@ -171,7 +167,7 @@ pub(crate) async fn handle_join(
     let channel = Channel::Control;
     let key = PeerApiKey::Join;
     let responded = peers.call(leader.node_id, &address, channel, key, body.encode());
-    responded.await.map_err(|error| error.to_string())
+    Ok(responded.await?)
 }
 
 /// Whether the node has registered again with a broker epoch newer than `broker_epoch`.

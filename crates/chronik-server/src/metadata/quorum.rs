@@ -21,7 +21,7 @@ use chronik_controller::MetadataImage;
 use chronik_metrics::Scrape;
 use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode, read_member, write_member};
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{CollectBTree, LogIndex, NodeId};
+use chronik_types::{AnyError, CollectBTree, LogIndex, NodeId};
 
 use crate::peer::{Channel, PeerApiKey, Peers};
 
@@ -290,12 +290,12 @@ impl QuorumClient {
 }
 
 /// Handles another node's request for the quorum state. Fails unless this node is the leader.
-pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
+pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, AnyError> {
     let state = raft.metrics();
     let quorum = local_quorum(&state, peers).filter(|_| has_current_high_watermark(&state));
-    quorum
+    Ok(quorum
         .map(|quorum| encode(&quorum))
-        .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())
+        .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())?)
 }
 
 /// Whether this node is the leader and has committed an entry in its term. Until then, a new leader's high watermark

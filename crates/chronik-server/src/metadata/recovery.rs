@@ -20,7 +20,7 @@ use chronik_controller::{MetadataImage, QuorumRecovery, RecoveryPlan};
 use chronik_io::Clock;
 use chronik_io::sync::Mutex;
 use chronik_raft::{ForcedQuorum, Member, QuorumState, RaftNode, TransportError};
-use chronik_types::{CollectBTree, Instant, LogIndex, NodeId};
+use chronik_types::{AnyError, CollectBTree, Instant, LogIndex, NodeId};
 
 pub(crate) use self::survey::Refusal;
 use self::survey::Report;
@@ -168,7 +168,7 @@ impl Recovery {
     async fn reserve(&self, survivors: &BTreeMap<Member, Report>) -> Result<(), Refusal> {
         let me = self.raft.member().node_id;
         let own = self.reserve_for(me);
-        own.map_err(|why| Refusal::NotReserved(me, why))?;
+        own.map_err(|why| Refusal::NotReserved(me, why.to_string()))?;
         let is_survivor = |member: &Member| survivors.contains_key(member);
         let responses = self.call_members(PeerApiKey::ReserveRecovery, is_survivor);
         for (member, response) in responses.await {
@@ -228,11 +228,11 @@ impl Recovery {
     }
 
     /// Reserves this node for the recovery that `node` runs. Other recoveries are refused for [`RESERVED_FOR`].
-    pub(crate) fn reserve_for(&self, node: NodeId) -> Result<Bytes, String> {
+    pub(crate) fn reserve_for(&self, node: NodeId) -> Result<Bytes, AnyError> {
         let now = self.clock.now();
         let mut reserved = self.reserved.lock();
         if let Some((other, _)) = reserved.filter(|(other, until)| *other != node && now < *until) {
-            return Err(format!("node {other} has begun a recovery"));
+            return Err(format!("node {other} has begun a recovery").into());
         }
         *reserved = Some((node, now + RESERVED_FOR));
         Ok(Bytes::new())

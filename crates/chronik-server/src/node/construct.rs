@@ -84,7 +84,8 @@ pub(super) async fn node(
     plugins: Plugins,
 ) -> Result<Node, StartError> {
     let mut tasks = Owners::new(&env.exit);
-    let receivers = Receivers::of(&config, &plugins.proxies).map_err(StartError::Alerts)?;
+    let receivers = Receivers::of(&config, &plugins.proxies)
+        .map_err(|why| StartError::Alerts(why.to_string()))?;
     let setup = Setup::new(env, config, log_levels, &plugins.proxies)?;
     let pages = Pages {
         health: setup.health.clone(),

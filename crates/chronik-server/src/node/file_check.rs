@@ -11,6 +11,7 @@ use chronik_security::oidc;
 use chronik_security::sasl::AdminSecret;
 use chronik_security::tls::{NodeTls, TlsListener, unix_seconds};
 use chronik_settings::{INTERNAL_LISTENER, NodeConfig};
+use chronik_types::AnyError;
 
 use super::listeners::advertised_internal;
 use crate::resources::data_dir::DataDir;
@@ -21,7 +22,7 @@ pub fn check_files(
     config: &NodeConfig,
     disk: &dyn Disk,
     clock: &Clock,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, AnyError> {
     Receivers::of(config, &chronik_http::Proxies::NONE)?;
     if let Some(oidc) = config.oidc() {
         oidc::check_files(disk, &oidc)?;
@@ -40,13 +41,17 @@ pub fn check_files(
     config.check_new_secrets(is_in_cluster)?;
     match config.missing_admin().filter(|_| !is_in_cluster) {
         Some(missing) if missing.is_admin_named => warnings.push(missing.message),
-        Some(missing) => return Err(missing.message),
+        Some(missing) => return Err(missing.message.into()),
         None => {}
     }
     Ok(warnings)
 }
 
-fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> Result<(), String> {
+fn check_certificate(
+    config: &NodeConfig,
+    listener: &TlsListener,
+    now: u64,
+) -> Result<(), AnyError> {
     let stores = listener.context.stores();
     // For a wildcard address, the certificate's host name is not checked. With such an address, the node advertises the
     // host name of the machine that it runs on, and this check may run on a different machine.
@@ -56,7 +61,7 @@ fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> R
         let host = endpoint
             .filter(|own| !own.is_wildcard())
             .map(|own| own.host);
-        return stores.check_peer(stores.chain(), host.as_deref(), now);
+        return Ok(stores.check_peer(stores.chain(), host.as_deref(), now)?);
     }
     let own = config
         .listeners
@@ -64,5 +69,5 @@ fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> R
         .find(|own| own.name == listener.name);
     let endpoint = own.map(|own| config.advertised_endpoint(own));
     let host = endpoint.filter(|own| !own.is_wildcard());
-    stores.check_own(host.map(|own| own.host.as_str()), now)
+    Ok(stores.check_own(host.map(|own| own.host.as_str()), now)?)
 }

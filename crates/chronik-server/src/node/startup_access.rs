@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chronik_controller::{MetadataImage, ScramMechanism};
 use chronik_io::task::{self, BoxFuture};
 use chronik_security::sasl::keys;
-use chronik_types::Principal;
+use chronik_types::{AnyError, Principal};
 
 use crate::broker::Broker;
 use crate::listener::internal_client::InternalClient;
@@ -67,11 +67,8 @@ impl StartupAccess {
     }
 
     /// The metadata of the other clusters that have a backup in this node's store.
-    pub async fn other_backups(&self) -> Result<Vec<MetadataImage>, String> {
-        self.remote
-            .other_backups()
-            .await
-            .map_err(|error| error.to_string())
+    pub async fn other_backups(&self) -> Result<Vec<MetadataImage>, AnyError> {
+        Ok(self.remote.other_backups().await?)
     }
 
     /// Sets the status of the `chronik.apply` files, which `/readyz` reports.

@@ -20,6 +20,7 @@ use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use chronik_protocol::Rope;
+use chronik_types::AnyError;
 use crc_fast::{CrcAlgorithm, Digest, crc32_iscsi};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 
@@ -54,21 +55,24 @@ pub(crate) struct Request {
 #[derive(Debug)]
 pub(crate) struct Response {
     pub(crate) correlation: u32,
-    /// The response body, or the peer's error message.
-    pub(crate) result: Result<Bytes, String>,
+    pub(crate) result: Result<Bytes, Refusal>,
 }
+
+/// The error message with which a peer has responded.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Refusal(pub(crate) String);
 
 /// An outgoing response, whose body may consist of several buffers.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) correlation: u32,
-    pub(crate) result: Result<Vec<Bytes>, String>,
+    pub(crate) result: Result<Vec<Bytes>, AnyError>,
     /// The parts of the body that the receiver verifies with a checksum of their own, in ascending order.
     pub(crate) self_checked: Vec<Range<usize>>,
 }
 
 impl Reply {
-    pub(crate) fn new(correlation: u32, result: Result<Bytes, String>) -> Self {
+    pub(crate) fn new(correlation: u32, result: Result<Bytes, AnyError>) -> Self {
         Self {
             correlation,
             result: result.map(|body| vec![body]),
@@ -156,7 +160,7 @@ pub(crate) async fn read_response(from: &mut (impl AsyncRead + Unpin)) -> io::Re
     };
     Ok(Response {
         correlation: u32::from_be_bytes([head[0], head[1], head[2], head[3]]),
-        result,
+        result: result.map_err(Refusal),
     })
 }
 
@@ -166,7 +170,7 @@ pub(crate) async fn write_response(
 ) -> io::Result<()> {
     let (status, body) = match &reply.result {
         Ok(body) => (0, &body[..]),
-        Err(why) => (1, &[Bytes::copy_from_slice(why.as_bytes())][..]),
+        Err(why) => (1, &[Bytes::from(why.to_string())][..]),
     };
     let mut head = [status; RESPONSE_HEAD];
     head[..4].copy_from_slice(&reply.correlation.to_be_bytes());
@@ -301,14 +305,17 @@ mod tests {
                 let mut wire = Vec::new();
                 let reply = Reply {
                     correlation: 3,
-                    result: result.clone().map(|body: Bytes| {
+                    result: result.clone().map_err(AnyError::from).map(|body: Bytes| {
                         vec![body.slice(..2.min(size)), body.slice(2.min(size)..)]
                     }),
                     self_checked: Vec::new(),
                 };
                 write_response(&mut wire, &reply).await.unwrap();
                 let response = read_response(&mut &wire[..]).await.unwrap();
-                assert_eq!((response.correlation, response.result), (3, result));
+                assert_eq!(
+                    (response.correlation, response.result),
+                    (3, result.map_err(Refusal))
+                );
             }
         }
     }

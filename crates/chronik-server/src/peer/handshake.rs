@@ -25,7 +25,7 @@ use chronik_io::Rng;
 use chronik_raft::{Member, read_member, write_member};
 use chronik_settings::ANY_NODE;
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{ClusterId, NodeId, Uuid};
+use chronik_types::{AnyError, ClusterId, NodeId, Uuid};
 use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -179,7 +179,7 @@ pub(crate) async fn welcome(
             nonce,
         } = read_handshake(&opening)?;
         if let Err(why) = check(me, peer, to, channel) {
-            return refuse(stream, why).await;
+            return refuse(stream, why.to_string()).await;
         }
         if !offers_checksums(&nonce) {
             return refuse(stream, too_old(peer)).await;
@@ -242,16 +242,17 @@ pub(super) async fn with_timeout<T>(
 
 /// Checks that the node ids and cluster ids are compatible. The reason for a mismatch is not secret, so it is sent to
 /// the peer before authentication.
-fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(), String> {
+fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(), AnyError> {
     let own = me.member.node_id;
     if to != own && to != ANY_NODE {
-        return Err(format!("this is node {own}, not node {to}"));
+        return Err(format!("this is node {own}, not node {to}").into());
     }
     if peer.member.node_id == own && peer.member != me.member {
         return Err(format!(
             "duplicate node.id {own}: used by directories {} and {}",
             me.member.directory_id, peer.member.directory_id
-        ));
+        )
+        .into());
     }
     match (me.cluster_id, peer.cluster_id) {
         // The control channel is exempt, because voters use it to agree on a cluster id.
@@ -259,7 +260,8 @@ fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(
             Err(format!(
                 "cluster id mismatch between node {own} and node {}: {ours} and {theirs}",
                 peer.member.node_id
-            ))
+            )
+            .into())
         }
         _ => Ok(()),
     }

@@ -309,13 +309,21 @@ async fn read_responses(
     while let Ok(response) = peer.read_response(&mut reader).await {
         // `LOST_VOTER` makes this node exit. The error is therefore accepted only here, after the peer has proven in
         // the handshake that it knows the cluster secret.
-        if response.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
+        if response
+            .result
+            .as_ref()
+            .is_err_and(|why| why.0 == LOST_VOTER)
+        {
             fenced.notify_one();
         }
         let reply = pending.lock().remove(&response.correlation);
         if let Some(reply) = reply {
             // A send error is ignored, because the caller may have stopped waiting for the response.
-            let _ = reply.send(response.result.map_err(TransportError::Unreachable));
+            let _ = reply.send(
+                response
+                    .result
+                    .map_err(|why| TransportError::Unreachable(why.0)),
+            );
         }
     }
 }
@@ -430,7 +438,7 @@ mod tests {
                 .unwrap()
                 .unwrap();
             assert!(request.body.len() > 9000);
-            let reply = frame::Reply::new(request.correlation, Err(String::new()));
+            let reply = frame::Reply::new(request.correlation, Err("".into()));
             frame::write_response(&mut theirs, &reply).await.unwrap();
         }
         tokio::time::timeout(IDLE_MAX * 2, outbox.closed())

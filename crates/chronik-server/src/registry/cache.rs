@@ -165,6 +165,7 @@ mod tests {
     use chronik_types::Uuid;
 
     use super::*;
+    use crate::coordinator::registry::interface::Rejection;
 
     fn key(id: i32) -> CacheKey {
         CacheKey {
@@ -184,7 +185,7 @@ mod tests {
             0
         }
 
-        fn validate(&self, _: Option<&[u8]>, _: &[u8]) -> Result<(), String> {
+        fn validate(&self, _: Option<&[u8]>, _: &[u8]) -> Result<(), Rejection> {
             Ok(())
         }
     }

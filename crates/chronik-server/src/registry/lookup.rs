@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::cache::{Accepted, CacheKey, Generation, Parsed};
 use super::{PEER, Registry, registry_leader, wire};
+use crate::coordinator::registry::interface::Rejection;
 use crate::coordinator::registry::interface::{SchemaSource, SchemaUse, SchemaVerdict};
 
 const CHECK_AFTER: Duration = Duration::from_secs(1);
@@ -46,7 +47,7 @@ pub(super) struct Found {
 pub(super) struct Unreachable;
 
 /// An accepted id, or the reason for its refusal, which is returned to the producer.
-pub(super) type Resolved = Result<Accepted, String>;
+pub(super) type Resolved = Result<Accepted, Rejection>;
 
 impl Registry {
     /// Returns once the cache is fresh enough to use, after checking it with the leader if necessary.
@@ -133,7 +134,7 @@ impl Registry {
             return Err(Unreachable);
         };
         let Some(found) = found? else {
-            return Ok(Err(NOT_IN_USE.to_owned()));
+            return Ok(Err(Rejection(NOT_IN_USE.to_owned())));
         };
         let parsed = match found.verdict {
             Ok(Some(source)) => self.parse_schema(source).await.map(Some),
@@ -150,8 +151,11 @@ impl Registry {
 
     /// Parses a schema, or returns the parsed schema from the cache. All topics that use the same schema share one
     /// parsed copy.
-    async fn parse_schema(&self, source: SchemaSource) -> Result<Arc<Parsed>, String> {
-        let registry = self.coordinator.as_ref().ok_or(NOT_IN_USE)?;
+    async fn parse_schema(&self, source: SchemaSource) -> Result<Arc<Parsed>, Rejection> {
+        let registry = self
+            .coordinator
+            .as_ref()
+            .ok_or_else(|| Rejection(NOT_IN_USE.to_owned()))?;
         if let Some(parsed) = self.validation.cache.lock().parsed(&source) {
             return Ok(parsed);
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chronik_controller::registry_topic::{OWNED, TOPIC};
 use chronik_controller::{ApiError, CreatableTopic, CreateTopics, ItemResult};
 use chronik_coordinator::{Reply, Request};
-use chronik_types::{CONSUMER_OFFSETS, ErrorCode};
+use chronik_types::{AnyError, CONSUMER_OFFSETS, ErrorCode};
 
 use super::{PEER, Registry, RegistryCall, wire};
 use crate::coordinator::registry::interface::RegistryResponse;
@@ -139,7 +139,7 @@ impl Registry {
 
     /// Checks that the records of `_schemas` are readable. Runs on the topic's leader. Returns the reason why a record
     /// cannot be read, or an empty body if no unreadable record was found.
-    pub(super) async fn serve_record_check(&self) -> Result<Bytes, String> {
+    pub(super) async fn serve_record_check(&self) -> Result<Bytes, AnyError> {
         let not_leader = || format!("this node does not lead {TOPIC}");
         let topic = self.node.image().topic(TOPIC).map(|topic| topic.id);
         let (registry, topic) = self
@@ -207,7 +207,7 @@ impl Registry {
 
     /// Checks whether [`GROUP`] has members, which means that another registry is running. Runs on the group's
     /// coordinator. Returns one byte, which is 1 if there are members.
-    pub(super) async fn serve_group_check(&self) -> Result<Bytes, String> {
+    pub(super) async fn serve_group_check(&self) -> Result<Bytes, AnyError> {
         let request = Request::DescribeGroups(vec![GROUP.into()]);
         match self
             .node
@@ -219,7 +219,7 @@ impl Registry {
                 let has_members = groups.iter().any(|group| !group.members.is_empty());
                 Ok(vec![u8::from(has_members)].into())
             }
-            Ok(_) | Err(_) => Err("this node does not coordinate the group".to_owned()),
+            Ok(_) | Err(_) => Err("this node does not coordinate the group".into()),
         }
     }
 }

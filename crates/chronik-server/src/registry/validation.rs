@@ -27,6 +27,7 @@ use super::Registry;
 use super::cache::{CacheKey, SchemaCache};
 use super::lookup::{Resolved, Unreachable};
 use super::turns::{Admitted, ValidationScheduler};
+use crate::coordinator::registry::interface::Rejection;
 use crate::replica::validator::schema_ids::{IDS, RecordPart, SCHEMAS_MAX, SchemaId, UsedSchemas};
 use crate::replica::validator::{Allowance, RecordError, Rejected};
 
@@ -268,17 +269,20 @@ impl Pass {
         Ok(progress)
     }
 
-    fn check(&self, part: RecordPart, record: &RecordContents<'_>) -> Result<(), String> {
+    fn check(&self, part: RecordPart, record: &RecordContents<'_>) -> Result<(), Rejection> {
         let Some((header, data)) = part.checked(self.rules, record) else {
             return Ok(());
         };
         let Some(id) = SchemaId::read(header.unwrap_or(data)) else {
             return Err(match header {
-                Some(_) => format!("the header {} is no schema id", IDS.headers[part as usize]),
-                None => {
+                Some(_) => Rejection(format!(
+                    "the header {} is no schema id",
+                    IDS.headers[part as usize]
+                )),
+                None => Rejection(
                     "it does not begin with a schema id; use a serializer for the schema registry"
-                        .to_owned()
-                }
+                        .to_owned(),
+                ),
             });
         };
         match self.verdicts.get(&(part, id)) {

@@ -27,6 +27,7 @@ use super::RegistryCall;
 use super::cache::Generation;
 use super::lookup::Found;
 use crate::coordinator::registry::Unserved;
+use crate::coordinator::registry::interface::Rejection;
 use crate::coordinator::registry::interface::{
     RecordPart, RegistryRequest, RegistryResponse, SchemaId, SchemaSource, SchemaUse,
 };
@@ -177,7 +178,7 @@ pub(super) fn encode_found(found: Option<&Found>) -> Bytes {
             }
             Err(reason) => {
                 w.u8(2);
-                w.str(reason);
+                w.str(&reason.0);
             }
         }
     });
@@ -204,7 +205,7 @@ pub(super) fn decode_found(bytes: &[u8]) -> Result<Option<Found>, DecodeError> {
         };
         Ok(Found {
             generation,
-            verdict,
+            verdict: verdict.map_err(Rejection),
         })
     })
 }
@@ -309,7 +310,7 @@ mod tests {
             let stored = [&head[..], tail].concat();
             let found = Some(Found {
                 generation,
-                verdict,
+                verdict: verdict.map_err(Rejection),
             });
             assert_eq!(decode_found(&stored).unwrap(), found);
             assert_eq!(encode_found(found.as_ref()), stored);

@@ -10,7 +10,7 @@ use chronik_remote::{
     ArchiveError, Entry, EvictionCheck, EvictionView, Finding, Findings, PartitionKey,
     PartitionView, StoreIds, TieringState,
 };
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{StreamExt, stream};
 
@@ -92,7 +92,7 @@ pub(super) async fn run(context: &Context, checks: Vec<(Arc<LedPartition>, Evict
     };
     let confirmed = Box::pin(context.node.confirm_metadata());
     let (store, is_confirmed) = tokio::join!(biased; context.requests.run(listed), confirmed);
-    let store = store.map_err(|error| error.to_string());
+    let store = store.map_err(AnyError::from);
     let evictions = checks
         .iter()
         .map(|(led, check)| evict(context, led, check, &store, is_confirmed));
@@ -103,12 +103,14 @@ async fn evict(
     context: &Context,
     led: &LedPartition,
     check: &EvictionCheck,
-    store: &Result<Store, String>,
+    store: &Result<Store, AnyError>,
     is_confirmed: bool,
 ) {
     let chunks = match store {
-        Ok(store) => Box::pin(find_chunks(context, led, check, store)).await,
-        Err(error) => Err(error.clone()),
+        Ok(store) => Box::pin(find_chunks(context, led, check, store))
+            .await
+            .map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
     };
     let machines = &mut *led.lock();
     let is_leading = is_confirmed && led.positions().is_some() && led.partition.store().is_some();
@@ -129,7 +131,7 @@ async fn find_chunks(
     led: &LedPartition,
     check: &EvictionCheck,
     store: &Store,
-) -> Result<Vec<Finding>, String> {
+) -> Result<Vec<Finding>, AnyError> {
     led.partition
         .store()
         .map_or(Ok(()), |id| store.ids.check(id))?;

@@ -16,7 +16,7 @@ use chronik_io::task::blocking;
 use chronik_log::LogRead;
 use chronik_protocol::BatchIter;
 use chronik_remote::{Archive, ArchiveError, Manifest, PartitionKey};
-use chronik_types::{LeaderEpoch, Offset, ProducerId, Uuid};
+use chronik_types::{AnyError, LeaderEpoch, Offset, ProducerId, Uuid};
 
 use super::Remote;
 use super::obsolete_records::ObsoleteRecords;
@@ -62,7 +62,7 @@ impl Remote {
     pub(crate) async fn stored_log(
         &self,
         partition: &Partition,
-    ) -> Result<Option<StoredLog<'_>>, String> {
+    ) -> Result<Option<StoredLog<'_>>, AnyError> {
         let Some(archive) = self.archive().filter(|_| !partition.topic.is_internal()) else {
             return Ok(None);
         };
@@ -83,7 +83,7 @@ impl<'a> StoredLog<'a> {
         archive: &'a Archive,
         key: PartitionKey,
         store_id: Option<Uuid>,
-    ) -> Result<Option<Self>, String> {
+    ) -> Result<Option<Self>, AnyError> {
         let requests = async {
             tokio::try_join!(biased; archive.store_ids(), archive.newest_intact_manifest(key))
         };
@@ -95,8 +95,7 @@ impl<'a> StoredLog<'a> {
             })?;
         if ids.least().is_none() {
             return Err(
-                "it has no backup of this cluster; check chronik.remote.url and its mount"
-                    .to_owned(),
+                "it has no backup of this cluster; check chronik.remote.url and its mount".into(),
             );
         }
         store_id.map_or(Ok(()), |id| ids.check(id))?;
@@ -199,13 +198,13 @@ impl<'a> StoredLog<'a> {
         &self,
         partition: &Partition,
         offsets: Range<Offset>,
-    ) -> Result<Option<Offset>, String> {
+    ) -> Result<Option<Offset>, AnyError> {
         let mut from = offsets.start.max(self.manifest.log_start);
         while from < offsets.end {
             match self.read_matching(partition, from..offsets.end, 1).await {
                 Ok(read) => return Ok(read.map(|_| from)),
                 Err(StoreError::Damaged { next }) => from = next.max(from.next()),
-                Err(StoreError::Unavailable(reason)) => return Err(reason),
+                Err(StoreError::Unavailable(reason)) => return Err(reason.into()),
             }
         }
         Ok(None)

@@ -22,7 +22,7 @@ use chronik_log::{LogManager, LogRead, PartitionLog, SalvagedLogs};
 use chronik_protocol::{BatchIter, filler_batch, marker_batch, rewrite_base_offset_and_epoch};
 use chronik_remote::Archive;
 use chronik_types::{
-    ClusterId, LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionResult,
+    AnyError, ClusterId, LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionResult,
     TransactionVersion,
 };
 use futures_util::StreamExt as _;
@@ -87,8 +87,8 @@ async fn complete_listed(
     list: &SalvagedLogs,
     logs: &LogManager,
     archive: Option<&Archive>,
-) -> Result<(), String> {
-    let Some(mut keys) = list.read(&*env.disk).map_err(|error| error.to_string())? else {
+) -> Result<(), AnyError> {
+    let Some(mut keys) = list.read(&*env.disk)? else {
         return Ok(());
     };
     // The list is sorted, so this keeps the lowest start of a log that was salvaged twice.
@@ -109,9 +109,7 @@ async fn complete_listed(
         }
         result?;
         for (log, _) in &listed {
-            log.flush_to_disk()
-                .await
-                .map_err(|error| error.to_string())?;
+            log.flush_to_disk().await?;
         }
     }
     let ends = listed
@@ -125,13 +123,8 @@ async fn complete_listed(
             log.offsets().log_end,
         )
     });
-    list.ends()
-        .add(&*env.disk, ends)
-        .await
-        .map_err(|error| error.to_string())?;
-    list.remove(&*env.disk)
-        .await
-        .map_err(|error| error.to_string())
+    list.ends().add(&*env.disk, ends).await?;
+    Ok(list.remove(&*env.disk).await?)
 }
 
 async fn complete(
@@ -139,7 +132,7 @@ async fn complete(
     archive: &Archive,
     log: Arc<PartitionLog>,
     former_start: Offset,
-) -> Result<(), String> {
+) -> Result<(), AnyError> {
     let partition = log.key().topic_partition();
     let named = |error: &dyn std::fmt::Display| format!("{partition}: {error}");
     let key = (log.key().topic_id, log.key().partition);
@@ -168,7 +161,7 @@ async fn complete(
             start
         }
         Ok(Start::Diverged) => return Ok(()),
-        Err(reason) => return Err(named(&reason)),
+        Err(reason) => return Err(named(&reason).into()),
     };
     let end = upto.max(from);
     while next < end {
@@ -191,7 +184,7 @@ async fn complete(
                     .map_err(|reason| named(&reason))?;
                 filler(&stored, &log, lost, &markers, env.clock.wall())
             }
-            Err(StoreError::Unavailable(reason)) => return Err(named(&reason)),
+            Err(StoreError::Unavailable(reason)) => return Err(named(&reason).into()),
         };
         log.wait_for_journal_space().await;
         log.append_as_follower(env.clock.wall(), piece.batches)
@@ -215,13 +208,13 @@ async fn lost_markers(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
     lost: Offset,
-) -> Result<Vec<TransactionMarker>, String> {
+) -> Result<Vec<TransactionMarker>, AnyError> {
     let mut markers = Vec::new();
     for open in log.producers_in_transactions() {
         let result = match stored.is_aborted(open.id, lost.plus(-1)).await {
             Ok(false) => TransactionResult::Commit,
             Ok(true) | Err(StoreError::Damaged { .. }) => TransactionResult::Abort,
-            Err(StoreError::Unavailable(reason)) => return Err(reason),
+            Err(StoreError::Unavailable(reason)) => return Err(reason.into()),
         };
         markers.push(TransactionMarker {
             producer_id: open.id,
@@ -293,7 +286,7 @@ async fn find_start(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
     needed_from: Offset,
-) -> Result<Start, String> {
+) -> Result<Start, AnyError> {
     let own = log.offsets();
     let manifest = &stored.manifest;
     if own.log_start == own.log_end || own.log_end <= manifest.log_start {
@@ -330,7 +323,7 @@ async fn find_start(
     Ok(Start::Append)
 }
 
-async fn is_intact(stored: &StoredLog<'_>, mut offsets: Range<Offset>) -> Result<bool, String> {
+async fn is_intact(stored: &StoredLog<'_>, mut offsets: Range<Offset>) -> Result<bool, AnyError> {
     while !offsets.is_empty() {
         let Some(piece) = read_intact(stored, offsets.start, PIECE_BYTES).await? else {
             return Ok(false);
@@ -345,7 +338,7 @@ async fn is_intact(stored: &StoredLog<'_>, mut offsets: Range<Offset>) -> Result
 async fn first_batch(
     stored: &StoredLog<'_>,
     offset: Offset,
-) -> Result<Option<(Offset, LeaderEpoch)>, String> {
+) -> Result<Option<(Offset, LeaderEpoch)>, AnyError> {
     let piece = read_intact(stored, offset, 1).await?;
     let first = piece.and_then(|piece| BatchIter::new(&piece.batches).next()?.ok());
     Ok(first.map(|(_, header)| {
@@ -360,10 +353,10 @@ async fn read_intact(
     stored: &StoredLog<'_>,
     from: Offset,
     bytes_max: usize,
-) -> Result<Option<LogRead>, String> {
+) -> Result<Option<LogRead>, AnyError> {
     match stored.read(from..stored.offsets().end, bytes_max).await {
         Ok(piece) => Ok(piece.map(|piece| piece.read)),
         Err(StoreError::Damaged { .. }) => Ok(None),
-        Err(StoreError::Unavailable(reason)) => Err(reason),
+        Err(StoreError::Unavailable(reason)) => Err(reason.into()),
     }
 }

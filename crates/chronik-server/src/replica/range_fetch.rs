@@ -21,7 +21,7 @@ use chronik_log::{LogRead, ReadError};
 use chronik_protocol::BatchIter;
 use chronik_replication::Compacted;
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_types::{AnyError, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
@@ -135,8 +135,11 @@ fn prefix_below(read: &LogRead, end: Offset) -> Option<LogRead> {
 }
 
 /// Serves a request of another node.
-pub(crate) async fn respond(replicas: &Arc<ReplicaManager>, body: &[u8]) -> Result<Bytes, String> {
-    let request = RangeFetch::decode(body).map_err(|error| error.to_string())?;
+pub(crate) async fn respond(
+    replicas: &Arc<ReplicaManager>,
+    body: &[u8],
+) -> Result<Bytes, AnyError> {
+    let request = RangeFetch::decode(body)?;
     let partition = replicas.get(request.partition.0, request.partition.1);
     let partition = partition.map_err(|_| "this node has no such replica".to_owned())?;
     let compacted = request.compacted;
@@ -144,7 +147,7 @@ pub(crate) async fn respond(replicas: &Arc<ReplicaManager>, body: &[u8]) -> Resu
     let read = task::blocking(move || request.read(&source)).await;
     Ok(encode_response(RangeResponse {
         removal: compacted.map(|_| partition.compacted().removal),
-        read: read.map_err(|error| error.to_string())?,
+        read: read?,
     }))
 }
 

@@ -98,7 +98,9 @@ pub(crate) fn describe_delivery(
     let copies = image.config(&group, dead_letter_topic::COPY);
     let copies = copies.is_some_and(is_true);
     let fault = if ShareConfig::allows_dead_letters(image) {
-        dead_letter_topic::check(node, image, name, copies).err()
+        dead_letter_topic::check(node, image, name, copies)
+            .err()
+            .map(|why| why.to_string())
     } else {
         Some("is not used below level 2 of the feature share.version".to_owned())
     };

@@ -4,7 +4,7 @@ use chronik_config::{key, name};
 use chronik_controller::MetadataImage;
 use chronik_controller::registry_topic::is_true;
 use chronik_settings::topic::{effective, log_config};
-use chronik_types::TopicName;
+use chronik_types::{AnyError, TopicName};
 
 use crate::broker::Broker;
 
@@ -18,28 +18,26 @@ pub(super) fn check(
     image: &MetadataImage,
     name: &str,
     copies_records: bool,
-) -> Result<(), String> {
+) -> Result<(), AnyError> {
     let settings = node.in_force(image).settings;
     let prefix = settings.get(&key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
     if !name.starts_with(&prefix) {
-        return Err(format!("does not begin with {prefix} ({PREFIX})"));
+        return Err(format!("does not begin with {prefix} ({PREFIX})").into());
     }
     let Some(topic) = image.topic(name) else {
         TopicName::new(name).map_err(|_| "has a name that is not valid".to_owned())?;
         let may_create = settings.get(&key::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE);
-        return may_create
+        return Ok(may_create
             .then_some(())
-            .ok_or_else(|| "does not exist".to_owned());
+            .ok_or_else(|| "does not exist".to_owned())?);
     };
     if !effective(image, &node.config, &topic.name, ENABLE)
         .is_some_and(|enabled| is_true(enabled.value))
     {
-        return Err(format!("does not have {ENABLE}=true"));
+        return Err(format!("does not have {ENABLE}=true").into());
     }
     if !copies_records && log_config(image, &node.config, &topic.name).cleanup_compact {
-        return Err(format!(
-            "is compacted, and a letter has no key without {COPY}=true"
-        ));
+        return Err(format!("is compacted, and a letter has no key without {COPY}=true").into());
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use chronik_protocol::{
 };
 use chronik_replication::Acks;
 use chronik_settings::topic::produce_rules;
-use chronik_types::{ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
+use chronik_types::{AnyError, ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
 
 use super::activity::Dropped;
 use super::dead_letter_topic::{self, ENABLE};
@@ -184,12 +184,12 @@ impl Shares {
         let check =
             |image| dead_letter_topic::check(&self.node, image, name, config.copies_records);
         let image = self.node.image();
-        check(&image).map_err(Unwritten::Misconfigured)?;
+        check(&image).map_err(|why| Unwritten::Misconfigured(why.to_string()))?;
         if image.topic(name).is_none() {
             self.create_dead_letter_topic(name).await?;
         }
         let image = self.node.image();
-        check(&image).map_err(Unwritten::Misconfigured)?;
+        check(&image).map_err(|why| Unwritten::Misconfigured(why.to_string()))?;
         let topic = image.topic(name);
         let topic = topic.ok_or(Unwritten::Later(ErrorCode::UnknownTopicOrPartition))?;
         let count = i32::try_from(topic.partition_count())
@@ -286,8 +286,8 @@ impl Shares {
     }
 
     /// Serves the request of another node.
-    pub(crate) async fn serve_dead_letters(&self, body: &[u8]) -> Result<Bytes, String> {
-        let (key, batch) = wire::decode_dead_letters(body).map_err(|error| error.to_string())?;
+    pub(crate) async fn serve_dead_letters(&self, body: &[u8]) -> Result<Bytes, AnyError> {
+        let (key, batch) = wire::decode_dead_letters(body)?;
         Ok(wire::encode_outcome(
             self.append_dead_letters(key, batch).await,
         ))

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use chronik_coordinator::{Reply, Request, ShareOperation, ShareRequest, ShareResult};
 use chronik_protocol::Str;
 use chronik_types::{
-    CONSUMER_OFFSETS, ChronikVersion, ErrorCode, Offset, PartitionId, Timestamp, TopicId,
+    AnyError, CONSUMER_OFFSETS, ChronikVersion, ErrorCode, Offset, PartitionId, Timestamp, TopicId,
 };
 use futures_util::{StreamExt, stream};
 
@@ -307,9 +307,8 @@ impl Shares {
     }
 
     /// Serves a request to load or save share state. The request comes from a partition leader on another node.
-    pub(crate) async fn serve_state(&self, body: &[u8]) -> Result<Bytes, String> {
-        let (group, operations) =
-            wire::decode_operations(body).map_err(|error| error.to_string())?;
+    pub(crate) async fn serve_state(&self, body: &[u8]) -> Result<Bytes, AnyError> {
+        let (group, operations) = wire::decode_operations(body)?;
         Ok(wire::encode_results(
             &self.call_local_coordinator(group, operations).await,
         ))

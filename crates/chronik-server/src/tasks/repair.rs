@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_log::{Damage, LogError, LogRead};
 use chronik_replication::Compacted;
-use chronik_types::{LeaderEpoch, NodeId, Offset};
+use chronik_types::{AnyError, LeaderEpoch, NodeId, Offset};
 
 use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
@@ -190,7 +190,8 @@ async fn repair_from_store(
         };
     }
     let stored = node.remote.stored_log(partition).await;
-    let Some(stored) = stored.map_err(|reason| unavailable(round.store_failure.insert(reason)))?
+    let Some(stored) =
+        stored.map_err(|reason| unavailable(round.store_failure.insert(reason.to_string())))?
     else {
         return Ok(None);
     };
@@ -289,10 +290,10 @@ fn attempts<'a, R>(
 }
 
 /// Fetches the first part of a range from one replica, and concatenates the responses up to [`PIECE_BYTES`].
-async fn fetch_piece<F: Future<Output = Result<Option<LogRead>, String>>>(
+async fn fetch_piece<F: Future<Output = Result<Option<LogRead>, AnyError>>>(
     mut request: RangeFetch,
     fetch: impl Fn(RangeFetch) -> F,
-) -> Result<Option<LogRead>, String> {
+) -> Result<Option<LogRead>, AnyError> {
     let start = request.offsets.start;
     let mut batches = Vec::new();
     while !request.offsets.is_empty() && batches.len() < PIECE_BYTES {
@@ -316,7 +317,7 @@ async fn fetch(
     partition: &Partition,
     other: NodeId,
     request: RangeFetch,
-) -> Result<Option<LogRead>, String> {
+) -> Result<Option<LogRead>, AnyError> {
     let is_live = || {
         node.replicas
             .replication()
@@ -332,16 +333,16 @@ async fn fetch(
     let mut call = node.peers.call(other, &address, channel, key, body);
     while is_live() {
         if let Ok(response) = tokio::time::timeout(LIVENESS_INTERVAL, &mut call).await {
-            let response = response.map_err(|error| error.to_string())?;
+            let response = response?;
             let response = decode_response(&request, &response);
-            let response = response.map_err(|error| error.to_string())?;
+            let response = response?;
             if let Some(removal) = response.removal.filter(|_| response.read.is_some()) {
                 partition.note_source_removal(removal);
             }
             return Ok(response.read);
         }
     }
-    Err(not_live())
+    Err(not_live().into())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use chronik_io::task;
 use chronik_security::tls::{TlsListener, unix_seconds};
 use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER};
 use chronik_tls::{StoreKind, Stores};
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 
 use crate::broker::Broker;
 use crate::broker::tls_reports::{Candidate, Verdict};
@@ -37,6 +37,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         for listener in tls.listeners() {
             let trust = renew_trust_store(&broker, listener).await;
             let key = renew_key_store(&broker, listener, internal_rejection.as_ref()).await;
+            let [trust, key] = [trust, key].map(|result| result.map_err(|why| why.to_string()));
             if listener.name == INTERNAL_LISTENER {
                 internal_rejection = key.clone().err();
             }
@@ -47,7 +48,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 }
 
 /// Returns whether the trust store was replaced, or why the changed trust store is rejected.
-async fn renew_trust_store(broker: &Broker, listener: &TlsListener) -> Result<bool, String> {
+async fn renew_trust_store(broker: &Broker, listener: &TlsListener) -> Result<bool, AnyError> {
     let Some(next) = read_changed(listener, StoreKind::Trust).await? else {
         return Ok(false);
     };
@@ -83,7 +84,7 @@ async fn renew_key_store(
     broker: &Broker,
     listener: &TlsListener,
     internal_rejection: Option<&String>,
-) -> Result<bool, String> {
+) -> Result<bool, AnyError> {
     let Some(next) = read_changed(listener, StoreKind::Key).await? else {
         return Ok(false);
     };
@@ -99,7 +100,7 @@ async fn renew_key_store(
                 .has_same_key_as(listener.context.settings())
             && internal.stores().chain() != next.chain()
         {
-            return internal_rejection.cloned().map_or(Ok(false), Err);
+            return internal_rejection.map_or(Ok(false), |why| Err(why.as_str().into()));
         }
         let now = unix_seconds(&broker.env.clock);
         let checked = next.check_can_replace(&current, &hosts(broker, listener), now);
@@ -117,7 +118,7 @@ async fn check_with_peers(
     host: String,
     current: Arc<Stores>,
     next: &Stores,
-) -> Result<(), String> {
+) -> Result<(), AnyError> {
     let chain = next.chain().to_vec();
     let candidate = Candidate { host, chain };
     let verdicts = broker.verdicts(&candidate).await;
@@ -137,21 +138,21 @@ async fn check_with_peers(
         let is_new =
             |objection: &(NodeId, &str)| objections(&known).all(|known| known != *objection);
         if let Some((node, why)) = objections(&verdicts).find(is_new) {
-            return Err(refusal(&format!("node {node}"), why));
+            return Err(refusal(&format!("node {node}"), why).into());
         }
     }
     if verdicts.iter().all(|(_, verdict)| verdict.is_some()) {
         return Ok(());
     }
     let now = unix_seconds(&broker.env.clock);
-    task::blocking(move || {
+    Ok(task::blocking(move || {
         let check = |chain| current.check_peer(chain, Some(&candidate.host), now);
         match check(&candidate.chain[..]) {
             Err(why) if check(current.chain()).is_ok() => Err(refusal("this node", &why)),
             _ => Ok(()),
         }
     })
-    .await
+    .await?)
 }
 
 fn objections(verdicts: &[(NodeId, Option<Verdict>)]) -> impl Iterator<Item = (NodeId, &str)> {
@@ -162,10 +163,10 @@ fn objections(verdicts: &[(NodeId, Option<Verdict>)]) -> impl Iterator<Item = (N
 async fn read_changed(
     listener: &TlsListener,
     kind: StoreKind,
-) -> Result<Option<Arc<Stores>>, String> {
+) -> Result<Option<Arc<Stores>>, AnyError> {
     let context = Arc::clone(&listener.context);
     let changed = task::blocking(move || context.read_changed(kind)).await;
-    changed.map_err(|error| error.to_string())
+    Ok(changed?)
 }
 
 /// Returns the host at which other nodes reach a listener. Returns `None` if the listener is not the internal listener,

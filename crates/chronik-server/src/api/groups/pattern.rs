@@ -11,7 +11,7 @@ use chronik_coordinator::{PatternMatch, Refusal};
 use chronik_io::task;
 use chronik_protocol::Str;
 use chronik_regex::{Dialect, translate};
-use chronik_types::{ErrorCode, LogIndex};
+use chronik_types::{AnyError, ErrorCode, LogIndex};
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::super::Context;
@@ -94,9 +94,9 @@ static NAMED_CLASS: LazyLock<regex::Regex> = LazyLock::new(|| {
 });
 
 /// Compiles an expression that must match a whole name.
-fn compile(pattern: &str) -> Result<Regex, String> {
+fn compile(pattern: &str) -> Result<Regex, AnyError> {
     if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
+        return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes").into());
     }
     let build = |text: &str, is_unicode| {
         let mut builder = RegexBuilder::new(text);
@@ -119,7 +119,7 @@ fn compile(pattern: &str) -> Result<Regex, String> {
     // Compile the pattern without the enclosing parentheses first. An invalid pattern such as `a)(b` would become valid
     // inside them.
     build(&pattern)?;
-    build(&format!("^(?:{pattern})$"))
+    Ok(build(&format!("^(?:{pattern})$"))?)
 }
 
 #[cfg(test)]
@@ -150,7 +150,7 @@ mod tests {
             (&"a".repeat(PATTERN_BYTES_MAX + 1), "longer than"),
         ] {
             let error = compile(pattern).unwrap_err();
-            assert!(error.contains(cause), "{error}");
+            assert!(error.to_string().contains(cause), "{error}");
         }
     }
 }

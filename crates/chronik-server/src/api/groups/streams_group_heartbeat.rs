@@ -16,7 +16,7 @@ use chronik_protocol::generated::streams_group_heartbeat_request::Topology;
 use chronik_protocol::generated::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse as Response,
 };
-use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, TopicName};
+use chronik_types::{AnyError, CollectBTree, ErrorCode, GroupProtocol, TopicName};
 
 use super::super::{Access, Context, Handled, Handler};
 use super::{ask, check_protocol, client};
@@ -60,7 +60,7 @@ async fn heartbeat(
         && let Err(cause) = Box::pin(create(context, missing)).await
         && let Some(status) = response.status.iter_mut().flatten().last()
     {
-        let cause: String = cause.chars().take(1024).collect();
+        let cause: String = cause.to_string().chars().take(1024).collect();
         status.status_detail = format!("{}; {cause}", status.status_detail).into();
     }
     Ok(response)
@@ -98,7 +98,7 @@ fn check_topics(context: &Context, topology: &Topology) -> Result<(), Refusal> {
 }
 
 /// Creates the missing internal topics. The error describes the first failure.
-async fn create(context: &Context, missing: Vec<InternalTopic>) -> Result<(), String> {
+async fn create(context: &Context, missing: Vec<InternalTopic>) -> Result<(), AnyError> {
     if !context.may(AclOperation::Create, Resource::CLUSTER) {
         for InternalTopic { name, .. } in &missing {
             let allowed = context.authorize(AclOperation::Create, Resource::topic(name));
@@ -125,14 +125,14 @@ async fn create(context: &Context, missing: Vec<InternalTopic>) -> Result<(), St
         .await
     {
         Ok(results) => results,
-        Err(error) => return Err(format!("Creation failed: {error}")),
+        Err(error) => return Err(format!("Creation failed: {error}").into()),
     };
     let mut errors = results
         .into_iter()
         .filter_map(|(name, result)| Some((name, result.err()?)));
     // TOPIC_ALREADY_EXISTS is not a failure, because another member may have created the topic first.
     match errors.find(|(_, error)| error.code != ErrorCode::TopicAlreadyExists) {
-        Some((name, error)) => Err(format!("Creation of {name} failed: {error}")),
+        Some((name, error)) => Err(format!("Creation of {name} failed: {error}").into()),
         None => Ok(()),
     }
 }

@@ -4,7 +4,9 @@
 //! the order of the log (invariant I9). A result without an error means that the marker is below the high watermark.
 
 use bytes::Bytes;
-use chronik_types::{CONSUMER_OFFSETS, ErrorCode, NodeId, TopicPartition, TransactionMarker};
+use chronik_types::{
+    AnyError, CONSUMER_OFFSETS, ErrorCode, NodeId, TopicPartition, TransactionMarker,
+};
 use futures_util::future::join_all;
 
 use super::{COMMIT_TIMEOUT, CallFailed, wire};
@@ -38,8 +40,8 @@ impl Broker {
     }
 
     /// Serves a WriteMarkers request from a transaction coordinator on another node.
-    pub(crate) async fn serve_write_markers(&self, body: &[u8]) -> Result<Bytes, String> {
-        let markers = wire::decode_markers(body).map_err(|error| error.to_string())?;
+    pub(crate) async fn serve_write_markers(&self, body: &[u8]) -> Result<Bytes, AnyError> {
+        let markers = wire::decode_markers(body)?;
         let codes = self.write_local_markers(&markers).await;
         Ok(wire::encode_codes(&codes.concat()))
     }

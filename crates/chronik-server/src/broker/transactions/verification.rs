@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_types::{
-    ErrorCode, ProducerEpoch, ProducerId, TRANSACTION_STATE, TopicPartition, TransactionVersion,
+    AnyError, ErrorCode, ProducerEpoch, ProducerId, TRANSACTION_STATE, TopicPartition,
+    TransactionVersion,
 };
 
 use super::wire::{self, CheckPartitions};
@@ -63,8 +64,8 @@ impl Broker {
     }
 
     /// Serves a CheckPartitions request from a partition leader on another node.
-    pub(crate) async fn serve_check_partitions(&self, body: &[u8]) -> Result<Bytes, String> {
-        let request = CheckPartitions::decode(body).map_err(|error| error.to_string())?;
+    pub(crate) async fn serve_check_partitions(&self, body: &[u8]) -> Result<Bytes, AnyError> {
+        let request = CheckPartitions::decode(body)?;
         Ok(wire::encode_codes(&self.check_locally(&request).await))
     }
 

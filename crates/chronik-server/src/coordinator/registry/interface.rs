@@ -19,7 +19,7 @@ pub trait SchemaRegistry: Send + Sync {
     fn access(&self, request: &RegistryRequest) -> RegistryAccess;
 
     /// Parses a schema, which may be slow. The error text is returned to the producer.
-    fn parse(&self, source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, String>;
+    fn parse(&self, source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, Rejection>;
 }
 
 /// A parsed schema.
@@ -30,7 +30,7 @@ pub trait PayloadSchema: Send + Sync {
 
     /// Validates a key or value. `header` is the value of the record header that carries the schema id. The error text
     /// is returned to the producer.
-    fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String>;
+    fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), Rejection>;
 }
 
 /// The registry's state, built from the records of `_schemas` up to some offset.
@@ -124,9 +124,14 @@ pub struct SchemaUse {
     pub wants_source: bool,
 }
 
+/// Why a schema or a record is not accepted. The text is returned to the producer.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Rejection(pub String);
+
 /// The result of a schema id check. On success it has the schema, if the schema was requested. On failure it has the
 /// error text for the producer.
-pub type SchemaVerdict = Result<Option<SchemaSource>, String>;
+pub type SchemaVerdict = Result<Option<SchemaSource>, Rejection>;
 
 /// Everything that is needed to parse a schema.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -19,7 +19,7 @@ use chronik_io::task;
 use chronik_security::tls::TlsListener;
 use chronik_settings::HTTP_LISTENER;
 use chronik_tls::{HandshakeError, ReadHalf, WriteHalf, looks_like_tls};
-use chronik_types::Principal;
+use chronik_types::{AnyError, Principal};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -137,7 +137,7 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
                     let router = router.layer(Extension(client));
                     serve(tokio::io::join(read, write), router, flag, reuse).await;
                 }
-                Err(error) => log_failed_handshake(peer, &error),
+                Err(error) => log_failed_handshake(peer, &error.to_string()),
             }
         };
         open.push_back(Connection {
@@ -169,21 +169,21 @@ async fn establish<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     (read, write): (R, W),
     tls: Tls,
     is_plain: bool,
-) -> Option<Result<Established<R, W>, String>> {
+) -> Option<Result<Established<R, W>, AnyError>> {
     if is_plain {
         return Some(Ok((ReadHalf::Plain(read), WriteHalf::Plain(write), None)));
     }
     let (Tls::Optional(tls) | Tls::Required(tls)) = tls else {
-        return Some(Err(UNEXPECTED_TLS.to_owned()));
+        return Some(Err(UNEXPECTED_TLS.into()));
     };
     let established = match tls.context.accept(read, write).await {
         Ok(established) => established,
         Err(HandshakeError::Closed) => return None,
-        Err(error) => return Some(Err(error.to_string())),
+        Err(error) => return Some(Err(error.into())),
     };
     Some(
         match established.peer_subject.map(|name| tls.principal(&name)) {
-            Some(None) => Err(UNMAPPED_CERTIFICATE.to_owned()),
+            Some(None) => Err(UNMAPPED_CERTIFICATE.into()),
             principal => {
                 let certificate = principal.flatten().zip(established.peer_not_after);
                 Ok((established.reader, established.writer, certificate))

@@ -21,7 +21,7 @@ use chronik_security::audit::Caller;
 use chronik_security::sasl::failure::Failure;
 use chronik_security::sasl::{CredentialSource, Identity};
 use chronik_security::sessions::{Account, Grant, Origin, Session, digest, trusted_for_http};
-use chronik_types::{CollectBTree, NodeId, Principal};
+use chronik_types::{AnyError, CollectBTree, NodeId, Principal};
 
 use super::super::sessions::{self, Refusal, Token};
 use super::Pages;
@@ -299,10 +299,10 @@ impl ConsoleUser {
     /// Lists the topics in this node's store that the user may describe, including deleted topics. The store is read
     /// with the node's credentials, so the user needs Describe on the cluster. The error explains why there is no list.
     #[must_use]
-    pub fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>> {
+    pub fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, AnyError>> {
         Box::pin(async move {
             if !self.may(AclOperation::Describe, Resource::CLUSTER) {
-                return Err("this needs the Describe permission on the cluster".to_owned());
+                return Err("this needs the Describe permission on the cluster".into());
             }
             let mut topics = self.node.remote.restorable_topics().await?;
             topics.retain(|topic| self.may(AclOperation::Describe, Resource::topic(&topic.name)));
@@ -338,7 +338,7 @@ impl ConsoleUser {
         &self,
         to: NodeId,
         request: ConsoleRequest,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, AnyError>> {
         let node = Arc::clone(&self.node);
         let forwarded = Forwarded {
             principal: self.identity.principal.clone(),

@@ -21,7 +21,9 @@ use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{Env, task};
 use chronik_log::BacklogPermit;
 use chronik_raft::TransportFuture;
-use chronik_types::{BrokerEpoch, CollectBTree, Durability, Instant, LeaderEpoch, NodeId, Offset};
+use chronik_types::{
+    AnyError, BrokerEpoch, CollectBTree, Durability, Instant, LeaderEpoch, NodeId, Offset,
+};
 use tokio::task::JoinHandle;
 
 use super::follower_session::PARKED_MAX;
@@ -278,7 +280,7 @@ impl Fetcher {
                     session.needs_request = false;
                     match self.send(&mut session.address, &request) {
                         Ok(response) => session.in_flight.push_back(response),
-                        Err(why) => return why,
+                        Err(why) => return why.to_string(),
                     }
                     continue;
                 }
@@ -309,7 +311,7 @@ impl Fetcher {
             match response {
                 Ok(bytes) => {
                     if let Err(why) = session.apply_response(self, share, &bytes) {
-                        return why;
+                        return why.to_string();
                     }
                     // Backpressure: records wait in memory for the journal, which all logs share.
                     if let Some(stream) = session.streams.values().next() {
@@ -325,11 +327,11 @@ impl Fetcher {
         &self,
         first_address: &mut Option<String>,
         request: &ReplicaFetchRequest,
-    ) -> Result<TransportFuture, String> {
+    ) -> Result<TransportFuture, AnyError> {
         let address = self.peers.address(self.leader);
         let address = address.ok_or_else(|| "the leader's address is unknown".to_owned())?;
         if *first_address.get_or_insert_with(|| address.clone()) != address {
-            return Err("the leader has a new address".to_owned());
+            return Err("the leader has a new address".into());
         }
         let channel = Channel::Replication;
         let key = PeerApiKey::ReplicaFetch;
@@ -428,8 +430,8 @@ impl Session {
         fetcher: &Fetcher,
         share: &mut ThrottleShare,
         bytes: &Bytes,
-    ) -> Result<(), String> {
-        let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
+    ) -> Result<(), AnyError> {
+        let parts = decode_parts(bytes)?;
         self.has_response = true;
         // A response without records uses up a parked request, so send a new request to replace it. No replacement is
         // needed if the leader responded only because too many requests were parked.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_config::name;
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_regex::{Dialect, translate};
-use chronik_types::LogIndex;
+use chronik_types::{AnyError, LogIndex};
 use regex::bytes::{Regex, RegexBuilder};
 use sha2::{Digest, Sha256};
 
@@ -163,7 +163,7 @@ fn list<'a>(configs: &'a Configs, name: &str) -> impl Iterator<Item = &'a str> {
 }
 
 /// Compiles the patterns of `match`. If a selector has several patterns, the last one applies, as in Kafka.
-fn compile_all(configs: &Configs) -> Result<BTreeMap<String, Regex>, String> {
+fn compile_all(configs: &Configs) -> Result<BTreeMap<String, Regex>, AnyError> {
     let mut patterns = BTreeMap::new();
     for pair in list(configs, "match") {
         let (selector, pattern) = pair.split_once('=').ok_or("a selector has no pattern")?;
@@ -173,9 +173,9 @@ fn compile_all(configs: &Configs) -> Result<BTreeMap<String, Regex>, String> {
 }
 
 /// Compiles a pattern so that it must match the whole value.
-fn compile(pattern: &str) -> Result<Regex, String> {
+fn compile(pattern: &str) -> Result<Regex, AnyError> {
     if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
+        return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes").into());
     }
     let build = |text: &str| {
         let mut builder = RegexBuilder::new(text);
@@ -186,7 +186,7 @@ fn compile(pattern: &str) -> Result<Regex, String> {
     // Also compile the pattern on its own, because an invalid pattern such as `a)(b` would become valid inside the
     // parentheses that are added below.
     build(&pattern)?;
-    build(&format!("^(?:{pattern})$"))
+    Ok(build(&format!("^(?:{pattern})$"))?)
 }
 
 fn select<'a>(client: &Client<'a>, selector: &str) -> Option<Cow<'a, str>> {

@@ -7,7 +7,7 @@ use chronik_protocol::{
     ApiKey, BatchBuilder, Codec, Limits, decode_request_header, encode_response,
 };
 use chronik_registry_client::Registry;
-use chronik_types::NodeId;
+use chronik_types::{AnyError, NodeId};
 use tokio::time::Instant;
 
 use super::{RECORDS, TOPIC};
@@ -20,7 +20,7 @@ impl crate::Node for GrowingTopic {
         NodeId::new(1)
     }
 
-    fn send(&self, _: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn send(&self, _: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>> {
         let end = RECORDS.min(self.0.elapsed().as_secs().cast_signed());
         let frame = decode_request_header(&request).unwrap();
         let id = frame.correlation_id;
