@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use chronik_server::{
     PayloadSchema, RegistryAccess, RegistryEnvironment, RegistryRecord, RegistryRequest,
-    RegistryResponse, RegistryRight, RegistrySize, RegistryState, SchemaRegistry, SchemaSource,
-    SchemaUse, SchemaVerdict,
+    RegistryResponse, RegistryRight, RegistrySize, RegistryState, Rejection, SchemaRegistry,
+    SchemaSource, SchemaUse, SchemaVerdict,
 };
 use chronik_types::Timestamp;
 
@@ -40,8 +40,8 @@ impl SchemaRegistry for StandIn {
         }
     }
 
-    fn parse(&self, _source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
-        Err(NOT_SIMULATED.to_owned())
+    fn parse(&self, _source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, Rejection> {
+        Err(Rejection(NOT_SIMULATED.to_owned()))
     }
 }
 
@@ -110,7 +110,7 @@ impl RegistryState for Names {
     }
 
     fn check_id(&self, _usage: &SchemaUse) -> SchemaVerdict {
-        Err(NOT_SIMULATED.to_owned())
+        Err(Rejection(NOT_SIMULATED.to_owned()))
     }
 
     fn snapshot(&self) -> Box<dyn RegistryState> {
