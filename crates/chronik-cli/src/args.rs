@@ -53,7 +53,7 @@ pub(crate) fn parsed<T: FromArgMatches>(args: &ArgMatches) -> T {
     T::from_arg_matches(args).expect("the command was built from this struct")
 }
 
-/// Like [`parsed`], for a command that has either all options of `T` or none.
+/// Like [`parsed`], for a command that has either all options of `T` or none. Clap has already rejected bad values.
 pub(crate) fn parsed_or_default<T: Args + Default>(args: &ArgMatches) -> T {
     // Only a debug build of clap knows which options a command has. Any other fails to read a missing flag.
     let is_known = |arg: &Arg| args.try_contains_id(arg.get_id().as_str()).is_ok();

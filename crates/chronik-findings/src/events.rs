@@ -25,7 +25,6 @@ const ATTRIBUTED: &[&str] = &[
     "broker_fenced",
     "broker_stepped_aside",
     "broker_returned",
-    "stepping_aside_undone",
     "leaders_elected",
     "unclean_leader",
     "voters_changed",

@@ -46,6 +46,8 @@ pub struct PeerWaits {
     pub is_dormant: bool,
     /// The waits for a probe to succeed.
     pub link: Waits,
+    /// The node's waits, as a leader, for the peer to replicate. They make no node step aside.
+    pub commits: Waits,
 }
 
 impl PeerWaits {

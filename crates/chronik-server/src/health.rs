@@ -1,4 +1,4 @@
-//! Monitors this node's disk and its links to other nodes. A node that slows down the others is made to step aside: it
+//! Monitors this node's disk and its links to other nodes. A node with a fault in either is made to step aside: it
 //! gives up leaderships and leaves ISRs where other replicas can take over (decision 0059).
 //!
 //! | module | job |
@@ -173,7 +173,6 @@ impl ClusterHealth {
                 session,
                 quorum: raft.metrics(),
                 commits,
-
                 disk_fault: self.disk.fault(),
             };
             let outcome = self.monitor.lock().record(node, &image, &sample);

@@ -1,5 +1,5 @@
 //! In a cluster of three or five nodes, a majority is healthy and the other nodes have permanent faults. Clients must
-//! still make progress (I22), unless a link is only lossy or narrow. The status must then name that link.
+//! still make progress (I22), unless a link is only lossy or narrow. The status must name a narrow link.
 //!
 //! ```text
 //! clients work ─► in some seeds, faults on any nodes ─► only a minority's faults stay ─► bound ─► observation

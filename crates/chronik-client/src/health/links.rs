@@ -1,5 +1,5 @@
 //! Reports faulty links between nodes, nodes that are cut off from the controller, and nodes that have stepped aside. A
-//! node steps aside when it has a disk fault or slows down other nodes. It then gives up its leaderships and leaves the
+//! node steps aside when it has a failed link or a faulty disk. It then gives up its leaderships and leaves the
 //! ISRs, except in partitions that need it.
 
 use chronik_findings::{Finding, Severity, code};

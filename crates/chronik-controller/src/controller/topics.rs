@@ -281,7 +281,7 @@ fn placed(
 }
 
 /// Appends a note to `why`, the reason for a failed placement, that names the draining brokers which were not counted.
-pub(super) fn with_draining(image: &MetadataImage, why: String) -> String {
+fn with_draining(image: &MetadataImage, why: String) -> String {
     let draining: Vec<_> = image.draining_nodes().map(|n| n.to_string()).collect();
     if draining.is_empty() {
         why

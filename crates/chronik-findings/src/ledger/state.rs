@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Severity;
 
-/// `severity` is the worst severity that has lasted for the delay of the finding's code. `sent` is the worst that the
-/// receiver has heard of.
+/// How far an entry has come. `severity` is the worst severity that has lasted for the delay of the finding's code, and
+/// `sent` is the worst that the receiver has heard of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub enum State {

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use chronik_types::{AsideCause, Instant};
+use chronik_types::{AsideCause, DiskFault, Instant};
 use chronik_variants::BrokenVariant;
 
 use super::{Aside, BrokerState};
@@ -25,6 +25,19 @@ const PROBATION_MAX: Duration = Duration::from_secs(640);
 /// A broker that stops serving this many times within [`FLAPPING_SPAN`] is flapping.
 const FLAPS: usize = 3;
 const FLAPPING_SPAN: Duration = Duration::from_secs(180);
+
+/// How bad a fault is, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Severity {
+    /// The broker has no fault now, and is still aside for an earlier one.
+    Past,
+    /// A disk is slow or stalls, or a link fails at times. Load can cause each of these.
+    Slow,
+    /// ISRs that depended on a flapping broker would shrink at each fencing.
+    Flapping,
+    /// A link or a disk does not work at all.
+    Failed,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Health {
@@ -46,7 +59,9 @@ pub(super) struct History {
     dropouts: VecDeque<Instant>,
     probation: Duration,
     returned_at: Option<Instant>,
-    /// When the broker last had to step aside for slowness.
+    /// The broker's fault in the last sample.
+    fault: Option<Severity>,
+    /// When the broker last stepped aside for slowness.
     pub(super) slow_move_at: Option<Instant>,
 }
 
@@ -78,6 +93,11 @@ impl History {
             return;
         }
         if self.health == Health::Serving {
+            // This node may learn of a move before it has seen the fault. Then only the cause can show slowness.
+            let is_slow = self.fault == Some(Severity::Slow)
+                || state.aside.cause == Some(AsideCause::Stalls)
+                || state.aside.disk_fault.is_some_and(DiskFault::is_slowness);
+            self.slow_move_at = self.slow_move_at.max(is_slow.then_some(now));
             self.probation = if is_recent(self.returned_at, now, PROBATION_MAX) {
                 (self.probation * 2).min(PROBATION_MAX)
             } else {
@@ -87,14 +107,15 @@ impl History {
         self.health = Health::Aside(state.aside);
     }
 
-    /// Records whether the broker has a fault now.
-    pub(super) fn observe(&mut self, now: Instant, has_fault: bool) {
+    /// Records the broker's current fault.
+    pub(super) fn observe(&mut self, now: Instant, fault: Option<Severity>) {
         assert_eq!(
             self.health == Health::Serving,
             !self.state.aside.is_some(),
             "a broker's health follows the metadata"
         );
-        let is_suspect = has_fault || !self.state.is_active;
+        self.fault = fault;
+        let is_suspect = fault.is_some() || !self.state.is_active;
         self.health = match self.health {
             Health::OnProbation { aside, .. } if is_suspect => Health::Aside(aside),
             Health::Aside(aside) if !is_suspect => Health::OnProbation {
@@ -120,7 +141,7 @@ impl History {
         self.state.is_active && now.since(self.changed_at) >= SETTLING
     }
 
-    /// Whether the broker was just fenced, and not for the first time.
+    /// Whether the broker was just fenced, for the third time or while it was aside for flapping.
     pub(super) fn is_flapping(&self, now: Instant) -> bool {
         let was_fenced = !self.state.is_active || now.since(self.changed_at) < SETTLING * 2;
         let is_known = self.state.aside.cause == Some(AsideCause::Flapping)

@@ -4,7 +4,7 @@
 use chronik_types::{AsideCause, CollectBTree, Holdup, Holdups, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 
-use super::waits::LONG_WAIT_MS;
+use super::waits::{LONG_WAIT_MS, WAITING_MS};
 use super::{Aside, ClusterView};
 
 /// Returns the leaders and followers that `node` delays, or would delay. Faulty links affect only the partitions that
@@ -38,17 +38,19 @@ pub(super) fn of(cluster: &ClusterView, node: NodeId, aside: Aside) -> Holdups {
 }
 
 /// A follower whose replication has stopped may leave its leader as the only in-sync replica. So its link must have
-/// failed for long.
+/// been down for 8 s. Commits must be waiting too, because replication may still work when probes fail.
 fn holdup(cluster: &ClusterView, node: NodeId, aside: Aside, leader: NodeId) -> Holdup {
-    let has_long_failed = [cluster.waits(node, leader), cluster.waits(leader, node)]
+    let of_leader = cluster.waits(leader, node);
+    let is_down = [of_leader, cluster.waits(node, leader)]
         .iter()
         .any(|waits| {
             waits.has_failed()
                 && (waits.link.recent.mean_ms >= LONG_WAIT_MS
                     || BrokenVariant::BriefFailureLeavesOneCopy.is_active())
         });
-    let is_stopped = !aside.counts_toward_minority()
-        || (has_long_failed && cannot_fetch(cluster, node, leader))
+    let has_failed_disk = !aside.counts_toward_minority();
+    let is_stopped = has_failed_disk
+        || (is_down && of_leader.commits.recent.mean_ms >= WAITING_MS)
         || BrokenVariant::SlowNodeLeavesOneCopy.is_active();
     if is_stopped {
         Holdup::Stopped
@@ -57,7 +59,7 @@ fn holdup(cluster: &ClusterView, node: NodeId, aside: Aside, leader: NodeId) -> 
     }
 }
 
-/// Whether the follower's fetch requests, or the leader's large responses, do not arrive at least at times.
+/// Whether the follower's fetch requests, or the leader's large responses, are lost, always or at intervals.
 fn cannot_fetch(cluster: &ClusterView, follower: NodeId, leader: NodeId) -> bool {
     let requests = cluster.waits(follower, leader);
     let responses = cluster.waits(leader, follower);

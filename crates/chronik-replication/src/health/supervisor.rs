@@ -11,25 +11,12 @@ use chronik_types::{AsideCause, CollectBTree, DiskFault, Instant, NodeId};
 use chronik_variants::BrokenVariant;
 
 use super::disk_monitor::{FACTOR, slowest_peer_rank};
-use super::history::{History, is_recent};
+use super::history::{History, Severity, is_recent};
 use super::waits::WAITING_MS;
 use super::{Aside, Assessment, BrokerState, ClusterView, PeerWaits, cover, holdups};
 
 /// The span in which only one broker may step aside for slowness, or two in a cluster of five or more.
 const SLOW_MOVE_SPAN: Duration = Duration::from_secs(600);
-
-/// How bad a fault is, in ascending order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Severity {
-    /// The broker has no fault now, and is still aside for an earlier one.
-    Past,
-    /// A disk is slow or stalls, or a link fails at times. Load can cause each of these.
-    Slow,
-    /// ISRs that depended on a flapping broker would shrink at each fencing.
-    Flapping,
-    /// A link or a disk does not work at all.
-    Failed,
-}
 
 /// A broker that should be aside if there is a place for it.
 struct Candidate {
@@ -121,10 +108,11 @@ impl Supervisor {
             };
             let (severity, cause) = fault.unzip();
             let severity = severity.max(disk_fault.map(severity_of_disk));
-            history.observe(now, severity.is_some());
+            history.observe(now, severity);
             let known = history.remaining_cause(now).unwrap_or_default();
-            // A cause is replaced only by a more specific one, so that the metadata does not change with each sample.
-            let cause = known.cause.into_iter().chain(cause).min();
+            // Unless links have failed, keep the cause that affects more partitions, so that the metadata does not
+            // change with each sample.
+            let cause = cause.max(known.cause.filter(|_| !with_failed_links.contains(&node)));
             let aside = Aside {
                 cause,
                 disk_fault: disk_fault.or_else(|| known.disk_fault.filter(|_| cause.is_none())),
@@ -142,7 +130,7 @@ impl Supervisor {
 
     /// Gives the minority's places to the candidates with the worst faults.
     fn fill_minority(
-        &mut self,
+        &self,
         now: Instant,
         cluster: &ClusterView,
         mut candidates: Vec<Candidate>,
@@ -163,7 +151,7 @@ impl Supervisor {
             if candidate.aside.counts_toward_minority() {
                 let is_slow_move = candidate.severity == Severity::Slow && !is_aside(&candidate);
                 if taken == places
-                    || (is_slow_move && !self.take_slow_move(now, candidate.node, places))
+                    || (is_slow_move && !self.may_move_for_slowness(now, candidate.node, places))
                 {
                     continue;
                 }
@@ -178,10 +166,10 @@ impl Supervisor {
         chosen
     }
 
-    /// Returns whether `node` may step aside for slowness, and records the move if so. Slowness that is caused by load
-    /// follows the leaderships, so without a limit the brokers would step aside in turn. The broker that moved last may
-    /// move again, because its slowness has followed nowhere.
-    fn take_slow_move(&mut self, now: Instant, node: NodeId, places: usize) -> bool {
+    /// Whether `node` may step aside for slowness. Slowness that is caused by load follows the leaderships, so without
+    /// a limit the brokers would step aside in turn. The broker that moved last may move again, because no other has
+    /// become slow in its place.
+    fn may_move_for_slowness(&self, now: Instant, node: NodeId, places: usize) -> bool {
         let moves = self
             .brokers
             .iter()
@@ -189,13 +177,9 @@ impl Supervisor {
         let recent: Vec<_> = moves
             .filter(|(at, _)| is_recent(*at, now, SLOW_MOVE_SPAN))
             .collect();
-        let may_move = recent.len() < places.min(2)
+        recent.len() < places.min(2)
             || recent.iter().max().is_some_and(|(_, last)| *last == node)
-            || BrokenVariant::SlowMovesUnlimited.is_active();
-        if let Some(history) = self.brokers.get_mut(&node).filter(|_| may_move) {
-            history.slow_move_at = Some(now);
-        }
-        may_move
+            || BrokenVariant::SlowMovesUnlimited.is_active()
     }
 
     /// The brokers that would probably lose their leaderships again if they got them back.

@@ -12,11 +12,13 @@ enum Observation {
     /// A wait in milliseconds for a probe, or for the node's own disk.
     Wait(u64),
     Failure,
+    /// Probes fail, and commits wait.
+    FailureUnderLoad,
     Fencing,
     /// The node's own disk has this fault, with a wait in milliseconds.
     Disk(DiskFault, u64),
 }
-use Observation::{Disk, Failure, Fencing, Wait};
+use Observation::{Disk, Failure, FailureUnderLoad, Fencing, Wait};
 
 /// The seconds at which the set of nodes that are aside changes. `script` gets two nodes and the milliseconds since the
 /// faults began.
@@ -60,7 +62,7 @@ fn run(
             let probes = probes.entry((from, to)).or_default();
             probes.record(
                 now,
-                if matches!(observation, Failure) {
+                if matches!(observation, Failure | FailureUnderLoad) {
                     Duration::from_secs(4)
                 } else {
                     Duration::ZERO
@@ -80,13 +82,17 @@ fn run(
                     .or_default()
                     .is_active = !matches!(observation, Fencing);
             } else {
-                let failure = matches!(observation, Failure).then_some(LinkFailure::Silent);
+                let is_loaded = matches!(observation, FailureUnderLoad);
+                let probes = probes.summary(now, Duration::from_secs(5));
+                let failure = matches!(observation, Failure | FailureUnderLoad)
+                    .then_some(LinkFailure::Silent);
                 report.peers.insert(
                     NodeId::new(to),
                     PeerWaits {
                         failure,
+                        commits: if is_loaded { probes } else { Waits::default() },
                         link: Waits {
-                            recent: probes.summary(now, Duration::from_secs(5)).recent,
+                            recent: probes.recent,
                             ..waits
                         },
                         ..PeerWaits::default()
@@ -231,6 +237,8 @@ fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
     };
     let slow = |nodes: &[i32]| Vec::from_iter(nodes.iter().map(|node| (*node, Holdup::Slow)));
     assert_eq!(holdups(&[2, 3], Failure), slow(&[2, 3]));
+    let stopped = [2, 3].map(|node| (node, Holdup::Stopped));
+    assert_eq!(holdups(&[2, 3], FailureUnderLoad), stopped);
 
     assert_eq!(
         holdups(&[2, 5], Failure),
@@ -244,7 +252,6 @@ fn the_same_end_of_a_failed_link_stays_aside_when_both_ends_were_just_unfenced()
     let script = |from, to, at| match (from, to) {
         (1, 1) | (2, 2) => when(at == 0, Fencing),
         (1, 2) => when(at >= 1000, Failure),
-
         _ => Wait(0),
     };
     assert_eq!(changes(3, script), [(6, vec![2])]);
@@ -349,4 +356,15 @@ fn a_flapping_node_takes_the_place_of_a_slow_one() {
         _ => when((from, to) == (3, 3), Disk(DiskFault::SlowSyncs, 0)),
     };
     assert_eq!(changes(3, script), [(0, vec![3]), (40, vec![2])]);
+}
+
+#[test]
+fn a_node_that_stalls_during_the_probation_for_a_link_leaves_all_its_partitions() {
+    let (changes, last) = run(3, 60, |from, to, at, _| match (from, to) {
+        (2, 2) => stalls(at),
+        _ => when((from, to) == (1, 2) && at < 20_000, Failure),
+    });
+    assert_eq!(changes[0], (0, vec![2]));
+    assert_eq!(changes.len(), 1);
+    assert_eq!(last.holdups[&NodeId::new(2)].followers.len(), 2);
 }

@@ -72,7 +72,6 @@ impl Replica {
             },
             is_comparable: false,
             is_awaited: false,
-
             cleanup: CleanupReport::default(),
             active_at: now,
             is_given_up: false,

@@ -1,5 +1,5 @@
 //! Samples how long commits wait for each follower, on the partitions that this node leads. Idle partitions are
-//! skipped. The waits are reported in the cluster status, and make no node step aside.
+//! skipped. The waits make no node step aside.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

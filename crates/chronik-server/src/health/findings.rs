@@ -25,16 +25,15 @@ impl ClusterHealth {
         let busiest = self.monitor.lock().busiest(me, now);
         let clients = (busiest == Some(me)).then(|| self.node.clients.busiest());
         let monitor = self.monitor.lock();
+        let slow = monitor.slow_links(now);
+        // Clients fill all links of a node, so a single slow link has another cause.
+        let clients = clients.filter(|_| slow.len() > 1);
         let links = monitor.peers.iter().filter_map(|(id, peer)| {
             let address = self.node.peers.address(*id)?;
-            let has_lasted = peer.failing_since().is_some_and(|since| now.since(since) >= REPORTED_AFTER);
-            // If either node stalls by itself, the fault is in that node and not in the link.
-            let mut ends = peer.report(now).into_iter().chain([&monitor.report]);
-            let waited = peer.commit_waits.minute.mean_ms;
-            let has_own_stalls = ends.any(|report| report.health.own.minute.mean_ms > waited / 4);
-            let is_stalled = peer.commit_waits.recent.is_stalled;
-            let is_slow = (is_stalled || peer.commits.is_intermittent(now)) && !has_own_stalls;
-let (reason, detail, is_problem) = if let Some(failure) =
+            let has_lasted = peer
+                .failing_since()
+                .is_some_and(|since| now.since(since) >= REPORTED_AFTER);
+            let (reason, detail, is_problem) = if let Some(failure) =
                 peer.failure().filter(|_| has_lasted)
             {
                 (failure.name(), failure.to_string(), true)
@@ -44,7 +43,7 @@ let (reason, detail, is_problem) = if let Some(failure) =
                      network cards, cables and devices between the two"
                 );
                 ("corrupt", detail, true)
-            } else if let Some(clients) = clients.as_ref().filter(|_| is_slow) {
+            } else if let Some(clients) = clients.as_ref().filter(|_| slow.contains_key(id)) {
                 let detail = format!(
                     "clients fill the network link of node {me}{clients}; give those clients a quota, or add bandwidth"
                 );
@@ -55,13 +54,14 @@ let (reason, detail, is_problem) = if let Some(failure) =
                     format!("probes fail again and again; check for packet loss. {}", avoidance(me, *id)),
                     true,
                 )
-            } else if is_slow && busiest != Some(*id) {
-                let detail = format!(
-                    "replication waits for it; check for packet loss, the bandwidth and the load. {}",
-                    avoidance(me, *id)
-                );
+            } else if let Some(&is_stalled) = slow.get(id).filter(|_| busiest != Some(*id)) {
+                let detail = "replication waits for it; check for packet loss, the bandwidth and the load";
                 // Occasional waits are normal in a busy cluster.
-                ("slow", detail, is_stalled)
+                if is_stalled {
+                    ("slow", format!("{detail}. {}", avoidance(me, *id)), true)
+                } else {
+                    ("slow", detail.to_owned(), false)
+                }
             } else {
                 let problem = self.node.peers.resolver().problem(&address)?;
                 (
@@ -168,8 +168,8 @@ let (reason, detail, is_problem) = if let Some(failure) =
 /// The advice for a link that works, but badly. If neither end leads a partition, no records are replicated over it.
 fn avoidance(one: NodeId, other: NodeId) -> String {
     format!(
-        "To keep replication off this link, run `chronik cluster maintenance NODE on` for the nodes {} and {}. If all \
-         links of one node are slow, stop that node",
+        "To keep replication off this link, run `chronik cluster maintenance NODE on` for the nodes {} and {}, and \
+         `off` after the repair. If all links of one node are slow, stop it if `chronik cluster can-restart` agrees",
         one.min(other),
         one.max(other)
     )

@@ -12,7 +12,7 @@ use chronik_io::WaitCause;
 use chronik_raft::QuorumState;
 use chronik_replication::health::{
     Aside, Assessment, BrokerState, ClusterView, NodeHealth, PeerWaits, SAMPLE_INTERVAL,
-    Supervisor, WaitHistory, Waits,
+    Supervisor, WaitHistory,
 };
 use chronik_types::{BrokerEpoch, CollectBTree, DiskFault, Instant, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
@@ -54,7 +54,6 @@ pub(super) struct Sample {
     pub(super) session: Duration,
     pub(super) quorum: QuorumState,
     pub(super) commits: BTreeMap<NodeId, Duration>,
-
     pub(super) disk_fault: Option<DiskFault>,
 }
 
@@ -84,8 +83,6 @@ pub(super) struct Peer {
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) link: WaitHistory,
     pub(super) commits: WaitHistory,
-    /// The summary of `commits`, as of the last sample.
-    pub(super) commit_waits: Waits,
     failure: Option<Failure>,
     /// The shortest round trip so far, which estimates the network distance. The round trips of small messages count as
     /// well as those of probes. Probes are large, so with probes alone, low bandwidth would be mistaken for distance.
@@ -107,10 +104,9 @@ impl Peer {
             broker_epoch,
             link: WaitHistory::default(),
             commits: WaitHistory::default(),
-            commit_waits: Waits::default(),
+
             failure: None,
             round_trip: None,
-
             report: None,
         }
     }
@@ -206,6 +202,21 @@ impl Monitor {
         let (most, busiest) = loads.pop()?;
         (most >= CLIENT_LOAD_MIN && loads.iter().all(|(load, _)| *load < most / 2))
             .then_some(busiest)
+    }
+
+    /// The peers for which this node's commits wait, each with whether they wait most of the time. If either node
+    /// stalls by itself, the fault is in that node and not in the link.
+    pub(super) fn slow_links(&self, now: Instant) -> BTreeMap<NodeId, bool> {
+        let slow = self.report.health.peers.iter().filter_map(|(id, waits)| {
+            let peer = self.peers.get(id)?;
+            let commits = waits.commits;
+            let mut ends = peer.report(now).into_iter().chain([&self.report]);
+            let has_own_stalls =
+                ends.any(|end| end.health.own.minute.mean_ms > commits.minute.mean_ms / 4);
+            let is_slow = commits.recent.is_stalled || peer.commits.is_intermittent(now);
+            (is_slow && !has_own_stalls).then_some((*id, commits.recent.is_stalled))
+        });
+        slow.collect_btree()
     }
 
     /// The recent reports of all nodes, including this one.
@@ -352,13 +363,14 @@ impl Monitor {
             let waited = sample.commits.get(id).filter(|_| !self.was_cut_off);
             let waited = waited.copied().unwrap_or_default().min(awake);
             peer.commits.record(now, waited.saturating_sub(explained));
-            peer.commit_waits = peer.commits.summary(now, wait_limit);
+
             let of_peer = PeerWaits {
                 failure: peer
                     .failure()
                     .filter(|_| failing >= sample.session + FAILURE_BEYOND_SESSION),
                 is_dormant,
                 link: peer.link.summary(now, wait_limit),
+                commits: peer.commits.summary(now, wait_limit),
             };
             if of_peer != PeerWaits::default() {
                 waits.peers.insert(*id, of_peer);

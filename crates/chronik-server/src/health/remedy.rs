@@ -18,7 +18,7 @@ use crate::metadata::successor::Successors;
 /// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
 /// How long a handover is put off while this controller has the links that it needs. A handover cannot be taken back,
-/// and the probes need this long to show whether the successor can open its connections.
+/// so the reports get time to show whether the successor can open its connections.
 const HANDOVER_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs the handover and publishing loops. Never returns.
@@ -67,7 +67,6 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
 async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     let mut assessments = node.assessment.subscribe();
     let mut published = None;
-
     let mut in_doubt = BTreeMap::new();
     while assessments.changed().await.is_ok() {
         let assessment = assessments.borrow().clone();

@@ -8,7 +8,7 @@
 //! waits:  recent window, window of a minute
 //! window: mean in ms u32, is stalled bool
 //! ```
-//! The throughput and the waits for commits are unused, and are sent as zeros.
+//! The throughput is unused, and is sent as 0.
 
 use bytes::Bytes;
 use chronik_replication::health::{NodeHealth, PeerWaits, Waits, Window};
@@ -47,7 +47,7 @@ impl Report {
                 w.node(*peer);
                 w.u8(waits.failure.map_or(0, |failure| failure as u8));
                 write_waits(w, waits.link);
-                write_waits(w, Waits::default());
+                write_waits(w, waits.commits);
                 w.bool(waits.is_dormant);
             });
             DiskFault::write(self.health.disk_fault, w);
@@ -61,17 +61,13 @@ impl Report {
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let read_peer = |r: &mut Reader<'_>| {
-            let peer = r.node()?;
-            let failure = LinkFailure::read(r)?;
-            let link = read_waits(r)?;
-            let _commits = read_waits(r)?;
-            let is_dormant = r.bool()?;
             Ok((
-                peer,
+                r.node()?,
                 PeerWaits {
-                    failure,
-                    is_dormant,
-                    link,
+                    failure: LinkFailure::read(r)?,
+                    link: read_waits(r)?,
+                    commits: read_waits(r)?,
+                    is_dormant: r.bool()?,
                 },
             ))
         };
@@ -143,6 +139,7 @@ mod tests {
             failure: Some(LinkFailure::LargePackets),
             is_dormant: true,
             link: waits(3),
+            commits: waits(5),
         };
         let mut report = Report {
             broker_epoch: Some(BrokerEpoch::new(7)),
@@ -160,7 +157,7 @@ mod tests {
         let mut stored = stored.concat();
         assert_eq!(Report::decode(&stored).unwrap(), report);
         stored[18..26].fill(0);
-        stored[56..66].fill(0);
+
         assert_eq!(report.encode(0), stored);
         let padded = report.encode(2000);
         assert_eq!(padded.len(), 2000);

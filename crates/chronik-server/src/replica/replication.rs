@@ -111,7 +111,6 @@ impl Replication {
             live: RwLock::default(),
             read_threads: ReadThreads::default(),
             bulk: BulkTransfers::default(),
-
             without_fault: RwLock::default(),
             with_disk_space: RwLock::default(),
             slow: RwLock::default(),

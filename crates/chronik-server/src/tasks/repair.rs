@@ -333,9 +333,7 @@ async fn fetch(
     let mut call = node.peers.call(other, &address, channel, key, body);
     while is_live() {
         if let Ok(response) = tokio::time::timeout(LIVENESS_INTERVAL, &mut call).await {
-            let response = response?;
-            let response = decode_response(&request, &response);
-            let response = response?;
+            let response = decode_response(&request, &response?)?;
             if let Some(removal) = response.removal.filter(|_| response.read.is_some()) {
                 partition.note_source_removal(removal);
             }

@@ -1,6 +1,6 @@
 //! Runs one schedule of faults twice, with `chronik.step.aside.enable` on and off (I23). With two faults, or with
-//! random packet loss, only the sum of the outages over many seeds must be no higher with the setting on. Any other run
-//! with the setting on must never be worse, within these tolerances:
+//! random packet loss, only the sum of the outages over many seeds must be lower with the setting on. Any other run,
+//! and every known case, must never be worse with the setting on, within these tolerances:
 //!
 //! | measure | tolerance |
 //! |---|---|
@@ -96,7 +96,7 @@ pub fn run(seed: u64, level: Level) -> Comparison {
     );
     if report.violations.is_empty() {
         let mut worse = on.unmet.clone();
-        if on.class == Class::OneFault {
+        if on.class == Class::OneFault || seed <= KNOWN_CASES {
             worse.extend(compare(&on, &off));
         }
         report.violations = Vec::from_iter(worse.iter().map(|text| format!("I23: {text}")));

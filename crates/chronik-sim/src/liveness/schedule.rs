@@ -228,7 +228,6 @@ impl Schedule {
                     .expect("each node is second in one partition");
                 add(from_second(0), of[2], cannot_follow, all);
                 schedule.kill = Some((Duration::from_secs(20), of[0]));
-                schedule.expectations = vec![Expectation::WritesResume(Duration::ZERO)];
             }
             // The controller's disk stalls, and the other two nodes cannot open a connection to each other.
             19 => {

@@ -78,7 +78,6 @@ impl Partition {
         });
         Some(CommitWaits {
             uncommitted_from: leader.has_uncommitted().then(|| leader.high_watermark()),
-
             is_under_min_isr: leader.isr().len() < state.rules.min_isr.0,
             followers: lags.collect(),
         })

@@ -39,7 +39,6 @@ impl BulkTransfers {
             meter.bytes = 0;
         }
         meter.bytes += bytes;
-
         if meter.bytes >= BYTES_MIN {
             meter.reached_at = Some(now);
         }

@@ -102,7 +102,6 @@ impl Flow {
         if bytes == 0 {
             return;
         }
-
         let bytes_ahead = self.unconfirmed();
         self.sent += bytes as u64;
         *self.bytes_of(backlog) += bytes;
