@@ -26,8 +26,8 @@ impl ClusterHealth {
         let clients = (busiest == Some(me)).then(|| self.node.clients.busiest());
         let monitor = self.monitor.lock();
         let slow = monitor.slow_links(now);
-        // Clients fill all links of a node, so a single slow link has another cause.
-        let clients = clients.filter(|_| slow.len() > 1);
+        // Clients fill all links of a node, so waits for a single peer have another cause.
+        let clients = clients.filter(|_| monitor.waits_for_several());
         let links = monitor.peers.iter().filter_map(|(id, peer)| {
             let address = self.node.peers.address(*id)?;
             let has_lasted = peer

@@ -219,6 +219,14 @@ impl Monitor {
         slow.collect_btree()
     }
 
+    /// Whether this node's commits have waited about as long for a second peer as for the slowest.
+    pub(super) fn waits_for_several(&self) -> bool {
+        let peers = self.report.health.peers.values();
+        let means = peers.map(|waits| waits.commits.minute.mean_ms);
+        let longest = means.clone().max().unwrap_or(0);
+        means.filter(|mean| *mean > longest / 4).count() > 1
+    }
+
     /// The recent reports of all nodes, including this one.
     fn reports(&self, me: NodeId, now: Instant) -> impl Iterator<Item = (NodeId, &Report)> {
         let of_peers = self
