@@ -117,7 +117,12 @@ fn create_one(
     let epoch = image
         .deletion_before(&topic.name)
         .map_or(epoch, |deletion| deletion.next_epoch);
-    records.extend(new_partitions(image, (topic.id, epoch), first, placements));
+    records.extend(new_partitions(
+        image,
+        (&topic.name, topic.id, epoch),
+        first,
+        placements,
+    ));
     Ok(())
 }
 

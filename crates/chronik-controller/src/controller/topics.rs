@@ -203,7 +203,7 @@ fn create_one(
         || crate::topic_import::first_epoch(epoch.map(String::as_str)),
         |deletion| deletion.next_epoch,
     );
-    let new = new_partitions(image, (id, epoch), PartitionId::new(0), replicas);
+    let new = new_partitions(image, (&name, id, epoch), PartitionId::new(0), replicas);
     records.extend(new);
     Ok((records, created))
 }
@@ -428,17 +428,11 @@ pub(super) fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Item
 /// preferred as the leader.
 pub(super) fn new_partitions(
     image: &MetadataImage,
-    (topic, leader_epoch): (TopicId, chronik_types::LeaderEpoch),
+    (name, topic, leader_epoch): (&TopicName, TopicId, chronik_types::LeaderEpoch),
     first: PartitionId,
     placements: Vec<Vec<NodeId>>,
 ) -> impl Iterator<Item = MetadataRecord> {
-    // The same order as in an election.
-    let rank = |node: &NodeId| {
-        let health = image
-            .broker(*node)
-            .map(|broker| (broker.disk_full, broker.has_fault()));
-        (health, image.node_intent(*node).maintenance)
-    };
+    let rules = super::election(image, name, &|_| true, None);
     (first.get()..).zip(placements).map(move |(id, replicas)| {
         let isr: Vec<_> = replicas
             .iter()
@@ -449,7 +443,10 @@ pub(super) fn new_partitions(
             topic,
             partition: PartitionId::new(id),
             registration: PartitionRegistration {
-                leader: isr.iter().copied().min_by_key(rank),
+                leader: isr
+                    .iter()
+                    .copied()
+                    .min_by_key(|node| rules.candidate_rank(*node)),
                 replicas,
                 isr,
                 leader_epoch,
