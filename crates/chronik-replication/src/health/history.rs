@@ -44,9 +44,9 @@ enum Health {
     #[default]
     Serving,
     /// The broker has a fault now, or is fenced so that its health is unknown.
-    Aside(Aside),
+    Aside,
     /// The broker has had no fault for a while, and stays aside for its last one.
-    OnProbation { aside: Aside, until: Instant },
+    OnProbation { until: Instant },
 }
 
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl History {
                 PROBATION_MIN
             };
         }
-        self.health = Health::Aside(state.aside);
+        self.health = Health::Aside;
     }
 
     /// Records the broker's current fault.
@@ -117,9 +117,8 @@ impl History {
         self.fault = fault;
         let is_suspect = fault.is_some() || !self.state.is_active;
         self.health = match self.health {
-            Health::OnProbation { aside, .. } if is_suspect => Health::Aside(aside),
-            Health::Aside(aside) if !is_suspect => Health::OnProbation {
-                aside,
+            Health::OnProbation { .. } if is_suspect => Health::Aside,
+            Health::Aside if !is_suspect => Health::OnProbation {
                 until: now + self.probation,
             },
             unchanged => unchanged,
@@ -131,8 +130,8 @@ impl History {
         match self.health {
             _ if BrokenVariant::NoProbation.is_active() => None,
             Health::Serving => None,
-            Health::Aside(aside) => Some(aside),
-            Health::OnProbation { aside, until } => (now < until).then_some(aside),
+            Health::Aside => Some(self.state.aside),
+            Health::OnProbation { until } => (now < until).then_some(self.state.aside),
         }
     }
 

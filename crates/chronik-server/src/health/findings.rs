@@ -1,16 +1,18 @@
 //! Reports this node's faulty links and stalled partitions, for the cluster status and the metrics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
 use chronik_metrics::Scrape;
 use chronik_protocol::generated::describe_quorum_response::NodeLink;
-use chronik_types::{AsideCause, LinkFailure, NodeId};
+use chronik_types::{AsideCause, CollectBTree, Instant, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 use prometheus_client::metrics::MetricType;
 
 use super::ClusterHealth;
+use super::monitor::Monitor;
 use crate::replica::partition::Partition;
 
 /// A link is reported once its probes have failed for this long. A partition is reported once it has committed nothing
@@ -22,12 +24,13 @@ impl ClusterHealth {
     pub(crate) fn faulty_links(&self) -> Vec<NodeLink> {
         let now = self.node.env.clock.now();
         let me = self.node.config.node_id;
-        let busiest = self.monitor.lock().busiest(me, now);
-        let clients = (busiest == Some(me)).then(|| self.node.clients.busiest());
         let monitor = self.monitor.lock();
-        let slow = monitor.slow_links(now);
+        let (busiest, slow) = (monitor.busiest(me, now), monitor.slow_links(now));
         // Clients fill all links of a node, so waits for a single peer have another cause.
-        let clients = clients.filter(|_| monitor.waits_for_several());
+        let is_full = busiest == Some(me) && !slow.is_empty() && monitor.waits_for_several();
+        drop(monitor);
+        let clients = is_full.then(|| self.node.clients.busiest());
+        let monitor = self.monitor.lock();
         let links = monitor.peers.iter().filter_map(|(id, peer)| {
             let address = self.node.peers.address(*id)?;
             let has_lasted = peer
@@ -162,6 +165,45 @@ impl ClusterHealth {
                 1_u64,
             );
         }
+    }
+}
+
+impl Monitor {
+    /// The node that sends its clients enough data to fill a slow link, and more than twice as much as any other node.
+    fn busiest(&self, me: NodeId, now: Instant) -> Option<NodeId> {
+        // 6 Mbit/s.
+        const CLIENT_LOAD_MIN: u64 = 750_000;
+        let mut loads: Vec<_> = self
+            .reports(me, now)
+            .map(|(id, report)| (report.client_bytes_per_second, id))
+            .collect();
+        loads.sort_unstable();
+        let (most, busiest) = loads.pop()?;
+        (most >= CLIENT_LOAD_MIN && loads.iter().all(|(load, _)| *load < most / 2))
+            .then_some(busiest)
+    }
+
+    /// The peers for which this node's commits wait, each with whether they wait most of the time. If either node
+    /// stalls by itself, the fault is in that node and not in the link.
+    fn slow_links(&self, now: Instant) -> BTreeMap<NodeId, bool> {
+        let slow = self.report.health.peers.iter().filter_map(|(id, waits)| {
+            let peer = self.peers.get(id)?;
+            let commits = waits.commits;
+            let mut ends = peer.report(now).into_iter().chain([&self.report]);
+            let has_own_stalls =
+                ends.any(|end| end.health.own.minute.mean_ms > commits.minute.mean_ms / 4);
+            let is_slow = commits.recent.is_stalled || peer.commits.is_intermittent(now);
+            (is_slow && !has_own_stalls).then_some((*id, commits.recent.is_stalled))
+        });
+        slow.collect_btree()
+    }
+
+    /// Whether this node's commits have waited about as long for a second peer as for the slowest.
+    fn waits_for_several(&self) -> bool {
+        let peers = self.report.health.peers.values();
+        let means = peers.map(|waits| waits.commits.minute.mean_ms);
+        let longest = means.clone().max().unwrap_or(0);
+        means.filter(|mean| *mean > longest / 4).count() > 1
     }
 }
 

@@ -104,7 +104,6 @@ impl Peer {
             broker_epoch,
             link: WaitHistory::default(),
             commits: WaitHistory::default(),
-
             failure: None,
             round_trip: None,
             report: None,
@@ -190,45 +189,12 @@ impl Monitor {
         }
     }
 
-    /// The node that sends its clients enough data to fill a slow link, and more than twice as much as any other node.
-    pub(super) fn busiest(&self, me: NodeId, now: Instant) -> Option<NodeId> {
-        // 6 Mbit/s.
-        const CLIENT_LOAD_MIN: u64 = 750_000;
-        let mut loads: Vec<_> = self
-            .reports(me, now)
-            .map(|(id, report)| (report.client_bytes_per_second, id))
-            .collect();
-        loads.sort_unstable();
-        let (most, busiest) = loads.pop()?;
-        (most >= CLIENT_LOAD_MIN && loads.iter().all(|(load, _)| *load < most / 2))
-            .then_some(busiest)
-    }
-
-    /// The peers for which this node's commits wait, each with whether they wait most of the time. If either node
-    /// stalls by itself, the fault is in that node and not in the link.
-    pub(super) fn slow_links(&self, now: Instant) -> BTreeMap<NodeId, bool> {
-        let slow = self.report.health.peers.iter().filter_map(|(id, waits)| {
-            let peer = self.peers.get(id)?;
-            let commits = waits.commits;
-            let mut ends = peer.report(now).into_iter().chain([&self.report]);
-            let has_own_stalls =
-                ends.any(|end| end.health.own.minute.mean_ms > commits.minute.mean_ms / 4);
-            let is_slow = commits.recent.is_stalled || peer.commits.is_intermittent(now);
-            (is_slow && !has_own_stalls).then_some((*id, commits.recent.is_stalled))
-        });
-        slow.collect_btree()
-    }
-
-    /// Whether this node's commits have waited about as long for a second peer as for the slowest.
-    pub(super) fn waits_for_several(&self) -> bool {
-        let peers = self.report.health.peers.values();
-        let means = peers.map(|waits| waits.commits.minute.mean_ms);
-        let longest = means.clone().max().unwrap_or(0);
-        means.filter(|mean| *mean > longest / 4).count() > 1
-    }
-
     /// The recent reports of all nodes, including this one.
-    fn reports(&self, me: NodeId, now: Instant) -> impl Iterator<Item = (NodeId, &Report)> {
+    pub(super) fn reports(
+        &self,
+        me: NodeId,
+        now: Instant,
+    ) -> impl Iterator<Item = (NodeId, &Report)> {
         let of_peers = self
             .peers
             .iter()
