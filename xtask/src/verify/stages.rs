@@ -636,6 +636,7 @@ fn measure(run: &Run) -> Result<(), String> {
         ("tiering", &[]),
         ("volume", &[]),
     ];
+    rdkafka::build(&run.log)?;
     let target = crate::process::target();
     all(SCRIPTS.map(|(script, parts)| {
         let needed = match script {
