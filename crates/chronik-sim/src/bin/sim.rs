@@ -69,6 +69,16 @@ struct Options {
     variant: Option<&'static Case>,
 }
 
+impl Options {
+    /// Calls `run` with the chosen broken variant active, if there is one.
+    fn in_variant<T>(&self, run: impl FnOnce() -> T) -> T {
+        match self.variant {
+            Some(case) => case.variant.run(run),
+            None => run(),
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1).peekable();
     let ended = match args.next_if(|arg| ["variants", "probe", "outages"].contains(&arg.as_str())) {
@@ -283,12 +293,9 @@ fn sum_outages(options: &Options) -> ExitCode {
     let mut sums = BTreeMap::<Class, (usize, [Duration; 2])>::new();
     let mut is_clean = true;
     let compare = |seed| {
-        let run = || comparison::run(seed, options.level);
         (
             seed,
-            options
-                .variant
-                .map_or_else(run, |case| case.variant.run(run)),
+            options.in_variant(|| comparison::run(seed, options.level)),
         )
     };
     parallel::map_in_order(
@@ -300,10 +307,15 @@ fn sum_outages(options: &Options) -> ExitCode {
                 is_clean = false;
                 print(Scenario::Comparison.name(), seed, &compared.report, options);
             }
+            let [with, without] = compared.outages;
+            eprintln!(
+                "comparison {seed}: {:?}; {with:.0?} against {without:.0?}",
+                compared.class
+            );
             let (count, [on, off]) = sums.entry(compared.class).or_default();
             *count += 1;
-            *on += compared.outages[0];
-            *off += compared.outages[1];
+            *on += with;
+            *off += without;
         },
     );
     for (class, (count, [on, off])) in sums {
@@ -317,10 +329,7 @@ fn sum_outages(options: &Options) -> ExitCode {
 
 fn run_one(options: &Options, scenario: Scenario, seed: u64) -> Report {
     let begun = Instant::now();
-    let run = || scenario.run(seed, options.only, options.level);
-    let report = options
-        .variant
-        .map_or_else(run, |case| case.variant.run(run));
+    let report = options.in_variant(|| scenario.run(seed, options.only, options.level));
     eprintln!("{} {seed}: {:.1?}", scenario.name(), begun.elapsed());
     report
 }
