@@ -16,8 +16,9 @@ pub(super) type Link = [NodeId; 2];
 /// Returns the best of the smallest covers, or `None` if no minority of the nodes covers `links`.
 ///
 /// A cover is better if more of its nodes are aside already, so that the ends of a link do not step aside in turn. Of
-/// equal covers, the best has the most failed links, and then the nodes that others cannot reach, which can often still
-/// follow.
+/// equal covers, the best has the most failed links. Then it has the longest waits for probes, because the links of a
+/// node that loses packets fail at different times. Then it has the nodes that others cannot reach, which can often
+/// still follow.
 pub(super) fn find(cluster: &ClusterView, links: &[Link]) -> Option<Vec<NodeId>> {
     let covers = (0..=cluster.minority().min(COVER_MAX)).find_map(|size| {
         let mut covers = Vec::new();
@@ -28,11 +29,19 @@ pub(super) fn find(cluster: &ClusterView, links: &[Link]) -> Option<Vec<NodeId>>
         let serving = cover
             .iter()
             .filter(|node| !cluster.brokers[node].aside.is_some());
-        let failed = cluster
-            .links()
-            .filter(|(link, waits)| waits.has_failed() && touches(link, cover));
+        let own = || cluster.links().filter(|(link, _)| touches(link, cover));
+        let failed = own().filter(|(_, waits)| waits.has_failed());
+        let waited: u64 = own()
+            .filter(|(link, _)| link.iter().all(|end| cluster.is_active(*end)))
+            .map(|(_, waits)| u64::from(waits.link.minute.mean_ms))
+            .sum();
         let unreached = links.iter().filter(|[_, to]| cover.contains(to));
-        (Reverse(serving.count()), failed.count(), unreached.count())
+        (
+            Reverse(serving.count()),
+            failed.count(),
+            waited,
+            unreached.count(),
+        )
     })
 }
 

@@ -142,6 +142,15 @@ fn one_end_of_a_failed_link_steps_aside_until_the_other_end_turns_out_to_be_faul
 }
 
 #[test]
+fn the_end_of_a_failed_link_whose_other_link_loses_probes_steps_aside() {
+    let script = |from, to, at| match (from, to) {
+        (1, 2) => when(at >= 10_000, Failure),
+        _ => when((from, to) == (1, 3) && at < 1000, Wait(1000)),
+    };
+    assert_eq!(changes(3, script), [(10, vec![1])]);
+}
+
+#[test]
 fn nothing_moves_for_a_majority_a_short_wait_or_a_single_pause() {
     assert_eq!(changes(3, |_, _, _| Failure), []);
     assert_eq!(changes(2, |_, to, _| when(to == 2, Failure)), []);

@@ -137,6 +137,7 @@ fn choose(
     });
     let best = candidates.min_by_key(|voter| {
         let node = voter.member.node_id;
+        let failed_links = assessment.failed_links.keys();
         (
             health_penalty(assessment, node),
             assessment.cannot_connect.contains(&node),
@@ -144,6 +145,9 @@ fn choose(
                 .broker(node)
                 .is_some_and(|broker| broker.is_active() && broker.is_healthy()),
             image.node_intent(node).maintenance,
+            failed_links
+                .filter(|(from, to)| [*from, *to].contains(&node))
+                .count(),
             Some(voter.member) == previous,
             Reverse(voter.matched),
         )
@@ -182,6 +186,8 @@ mod tests {
         assessment.cannot_connect.insert(two);
         assert_eq!(successor(&assessment), Some(3));
         assessment.cannot_connect.clear();
+        assessment.failed_links = [((two, one), LinkFailure::Silent)].into();
+        assert_eq!(successor(&assessment), Some(3));
         assessment.disk_faults.insert(two, DiskFault::SlowSyncs);
         assert_eq!(successor(&assessment), Some(3));
         assessment.failed_links = [
