@@ -100,6 +100,18 @@ fn a_rolling_restart_sends_nothing_and_a_dead_node_one_message() {
 }
 
 #[test]
+fn a_node_that_rejoins_sends_only_the_ends_of_alerts_that_were_delivered() {
+    let mut ledger = Ledger::default();
+    assert_eq!(run(&mut ledger, 2, &[stuck("g")]), ["+group_stuck"]);
+    for round in 2..20 {
+        ledger.update(at(round * 30_000), dead(2), |_| true);
+    }
+    assert_eq!(run(&mut ledger.clone(), 1, &[]), ["-group_stuck+node_down"]);
+    ledger.forget_unsent();
+    assert_eq!(run(&mut ledger, 20, &[]), ["-group_stuck"]);
+}
+
+#[test]
 fn another_node_takes_over_and_a_stale_ledger_reopens_no_alert() {
     for absence in [10, 1000] {
         let mut first = Ledger::default();

@@ -156,6 +156,38 @@ async fn records_cross_a_tls_listener_unchanged_and_the_wrong_protocol_is_named_
 }
 
 #[tokio::test]
+async fn abandoned_handshakes_raise_no_finding_and_plaintext_does() {
+    const START_OF_A_HELLO: [u8; 3] = [22, 3, 1];
+    let dir = data_dir();
+    let pki = init(dir.path(), "pki", &[]);
+    let listeners = "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0";
+    let interval = ["chronik.findings.interval.ms=100"];
+    let node = start(dir.path(), &pki, listeners, &interval);
+    // Each kind of client has its own address, which is the subject of the finding.
+    for (host, bytes) in [
+        ("127.0.0.2:0", &START_OF_A_HELLO[..]),
+        ("127.0.0.3:0", &REQUEST),
+    ] {
+        for _ in 0..10 {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(host.parse().unwrap()).unwrap();
+            let secure = address_of(&node, "SSL").parse().unwrap();
+            let mut socket = socket.connect(secure).await.unwrap();
+            socket.write_all(bytes).await.unwrap();
+            socket.shutdown().await.unwrap();
+            drop(socket.read_to_end(&mut Vec::new()).await);
+        }
+    }
+    node.wait_for_line("tls_failing");
+    let log = node.log.lock().unwrap();
+    let findings = Vec::from_iter(log.iter().filter(|line| line.contains("tls_failing")));
+    assert!(
+        findings.iter().all(|line| line.contains("127.0.0.3")),
+        "{findings:?}"
+    );
+}
+
+#[tokio::test]
 async fn a_client_certificate_gives_the_principal_and_a_bad_one_is_refused_with_the_cause() {
     let dir = data_dir();
     let pki = init(dir.path(), "pki", &["--client", "app-Ada,unmapped"]);
