@@ -48,6 +48,7 @@ def grow(nodes: Cluster, topic_count: int, has_records: bool) -> list[str]:
 def deletion(binary: str, topic_count: int) -> Figures:
     with cluster(binary) as nodes:
         topics, client = grow(nodes, topic_count, has_records=True), admin()
+        run(binary, ADDRESS, "config set --cluster chronik.trash.ms=0 --yes")
         with QuietProducer("live") as quiet:
             began = time.monotonic()
             for deleted in client.delete_topics(topics, operation_timeout=60).values():

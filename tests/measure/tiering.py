@@ -108,7 +108,9 @@ def start_store(folder: str, running: ExitStack) -> None:
     os.environ["AWS_ENDPOINT_URL"] = f"http://{PROXY[0]}:{PROXY[1]}"
     threading.Thread(target=serve_delayed, daemon=True).start()
     os.makedirs(f"{folder}/minio/backups")
-    server = [TARGET / "tools/minio/bin/minio", "server", f"{folder}/minio", "--address", f"{MINIO[0]}:{MINIO[1]}"]
+    program = TARGET / "tools/minio/bin/minio"
+    assert program.exists(), "MinIO is missing; `cargo xtask clients --only backup.sweeps` installs it"
+    server = [program, "server", f"{folder}/minio", "--address", f"{MINIO[0]}:{MINIO[1]}"]
     options = os.environ | keys | {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
     running.callback(subprocess.Popen([*NICE, *server], env=options, stderr=subprocess.DEVNULL).kill)
     until(lambda: socket.create_connection(MINIO).close() is None)
