@@ -293,7 +293,7 @@ pub(super) async fn list(args: &ArgMatches) -> Outcome {
     out.flush()?;
     if !is_complete {
         note(&format!(
-            "these are the first {count_max} jobs; --count lists more"
+            "the list stops at {count_max}; --count lists more jobs"
         ));
     }
     Ok(())
