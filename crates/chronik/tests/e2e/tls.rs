@@ -160,31 +160,26 @@ async fn abandoned_handshakes_raise_no_finding_and_plaintext_does() {
     const START_OF_A_HELLO: [u8; 3] = [22, 3, 1];
     let dir = data_dir();
     let pki = init(dir.path(), "pki", &[]);
-    let listeners = "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0";
-    let interval = ["chronik.findings.interval.ms=100"];
-    let node = start(dir.path(), &pki, listeners, &interval);
-    // Each kind of client has its own address, which is the subject of the finding.
-    for (host, bytes) in [
-        ("127.0.0.2:0", &START_OF_A_HELLO[..]),
-        ("127.0.0.3:0", &REQUEST),
-    ] {
+    let listeners = "OTHER://127.0.0.1:0,SSL://127.0.0.1:0";
+    let settings = [
+        "listener.security.protocol.map=OTHER:SSL,SSL:SSL",
+        "chronik.findings.interval.ms=100",
+    ];
+    let node = start(dir.path(), &pki, listeners, &settings);
+    for (listener, bytes) in [("OTHER", &START_OF_A_HELLO[..]), ("SSL", &REQUEST)] {
         for _ in 0..10 {
-            let socket = tokio::net::TcpSocket::new_v4().unwrap();
-            socket.bind(host.parse().unwrap()).unwrap();
-            let secure = address_of(&node, "SSL").parse().unwrap();
-            let mut socket = socket.connect(secure).await.unwrap();
+            let mut socket = TcpStream::connect(address_of(&node, listener))
+                .await
+                .unwrap();
             socket.write_all(bytes).await.unwrap();
             socket.shutdown().await.unwrap();
             drop(socket.read_to_end(&mut Vec::new()).await);
         }
     }
-    node.wait_for_line("tls_failing");
+    node.wait_for_line("connections to listener SSL fail");
     let log = node.log.lock().unwrap();
-    let findings = Vec::from_iter(log.iter().filter(|line| line.contains("tls_failing")));
-    assert!(
-        findings.iter().all(|line| line.contains("127.0.0.3")),
-        "{findings:?}"
-    );
+    let is_finding = |line: &&String| line.contains("connections to listener OTHER fail");
+    assert_eq!(log.iter().find(is_finding), None);
 }
 
 #[tokio::test]
