@@ -25,7 +25,8 @@ impl ClusterHealth {
         let now = self.node.env.clock.now();
         let me = self.node.config.node_id;
         let monitor = self.monitor.lock();
-        let (busiest, slow) = (monitor.busiest(me, now), monitor.slow_links(now));
+        let busiest = monitor.busiest(me, now);
+        let slow = monitor.slow_links(now);
         // Clients fill all links of a node, so waits for a single peer have another cause.
         let is_full = busiest == Some(me) && !slow.is_empty() && monitor.waits_for_several();
         drop(monitor);
