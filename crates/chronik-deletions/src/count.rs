@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::retention::Cause;
 use crate::text;
 
-/// The records that one [`Cause`] deletes from one topic, or the rows that it deletes from the topic's table.
+/// The records that one cause deletes from one topic, or the rows that it deletes from the topic's table.
 #[derive(Serialize, Debug)]
 pub struct Deletion {
     pub(crate) topic: String,
