@@ -84,7 +84,7 @@ async fn exchange(ours: &Secret, theirs: &Secret, changes: &[u8]) {
         async move { welcome(&mut answerer, identity(2), theirs, rng).await },
         relay([near, far], changes),
     );
-    if let Ok((peer, _)) = called {
+    if let Ok(peer) = called {
         assert_eq!(peer, identity(2));
     }
     if let Ok(accepted) = accepted {

@@ -24,11 +24,10 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         return;
     };
     let mut stream = body;
-    let framing = [frame::Framing::Plain, frame::Framing::Checksummed][usize::from(reader / 9 % 2)];
     match reader % 9 {
         0 => while ready(frame::read(&mut stream, frame::HANDSHAKE_BYTES_MAX)).is_ok() {},
-        1 => while ready(framing.read_request(&mut stream)).is_ok() {},
-        2 => while ready(framing.read_response(&mut stream)).is_ok() {},
+        1 => while ready(frame::read_request(&mut stream)).is_ok() {},
+        2 => while ready(frame::read_response(&mut stream)).is_ok() {},
         3 => drop(replication::ReplicaFetchRequest::decode(body)),
         4 => drop(replication::decode_parts(&Bytes::copy_from_slice(body))),
         5 => {

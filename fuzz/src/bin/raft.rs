@@ -44,7 +44,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             rpc::decode_append_response,
             rpc::encode_append_response,
         ),
-        3 => round_trip(body, rpc::decode_vote, rpc::encode_vote),
+        3 => round_trip(body, |body| rpc::decode_vote(body, None), rpc::encode_vote),
         4 => round_trip(body, rpc::decode_vote_response, rpc::encode_vote_response),
         5 => round_trip(body, rpc::decode_transfer, rpc::encode_transfer),
         6 => round_trip(
