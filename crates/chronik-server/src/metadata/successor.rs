@@ -188,6 +188,7 @@ mod tests {
         assessment.cannot_connect.clear();
         assessment.failed_links = [((two, one), LinkFailure::Silent)].into();
         assert_eq!(successor(&assessment), Some(3));
+        assessment.failed_links.clear();
         assessment.disk_faults.insert(two, DiskFault::SlowSyncs);
         assert_eq!(successor(&assessment), Some(3));
         assessment.failed_links = [
