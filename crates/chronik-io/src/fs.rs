@@ -247,12 +247,6 @@ pub trait File: Debug + Send + Sync + 'static {
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Starts the writeback of a range's dirty pages, without waiting and without any guarantee.
     fn start_writeback(&self, offset: u64, len: u64);
-    /// Like [`File::start_writeback`], but completes when the device has accepted the pages, which does not make them
-    /// durable. An error must be treated like a failed sync, because the next sync may not report it again.
-    fn write_back(&self, offset: u64, len: u64) -> IoFuture<()> {
-        self.start_writeback(offset, len);
-        Box::pin(std::future::ready(Ok(())))
-    }
     /// Runs `fdatasync` off the caller's thread: everything written before the call is durable when the future
     /// completes. After an error, nothing written since the last successful sync can be trusted, so the caller ends the
     /// process if it relies on that data.

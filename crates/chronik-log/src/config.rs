@@ -90,12 +90,7 @@ pub struct LogManagerOptions {
     /// are not written to the journal. With `None`, everything is journaled. On a saturated device, the threshold can
     /// drop to a sixteenth of the configured value.
     pub bypass_bytes: Option<u64>,
-    /// The size to which the journal may grow to absorb bursts; `None` disables burst absorption.
-    pub burst_bytes: Option<u64>,
-    /// At this write rate or above, the journal treats the load as a burst.
-    pub burst_bytes_per_second: u64,
-    /// A checkpoint begins after this many bytes have been written to the journal. This threshold does not apply while
-    /// the journal absorbs a burst.
+    /// A checkpoint begins after this many bytes have been written to the journal.
     pub checkpoint_bytes: u64,
     /// [`crate::LogManager::wait_for_journal_space`] waits while more than this many bytes are queued for the journal.
     pub pending_bytes_max: u64,
@@ -138,14 +133,6 @@ pub struct LogManagerOptions {
     pub maintenance: MaintenanceOptions,
 }
 
-impl LogManagerOptions {
-    /// The minimum free journal space that is needed to absorb a burst.
-    #[must_use]
-    pub const fn burst_bytes_min(&self) -> u64 {
-        self.checkpoint_bytes.saturating_mul(4)
-    }
-}
-
 impl Default for LogManagerOptions {
     fn default() -> Self {
         Self {
@@ -154,8 +141,6 @@ impl Default for LogManagerOptions {
             journal_files_max: 4,
             journal_frame_bytes_max: 4 << 20,
             bypass_bytes: Some(512 << 10),
-            burst_bytes: Some(2 << 30),
-            burst_bytes_per_second: 8 << 20,
             checkpoint_bytes: 64 << 20,
             pending_bytes_max: 64 << 20,
             idle_cover: Duration::from_millis(100),

@@ -1,7 +1,7 @@
 //! All logs of a data directory: opening, creating, deleting, checkpoints, closing.
 //!
-//! The manager runs five tasks, and none per partition: the journal writer, the housekeeper, the burst task, the
-//! cleaner and the remover. Lock order: the map of logs, then a log, then the queue.
+//! The manager runs four tasks, and none per partition: the journal writer, the housekeeper, the cleaner and the
+//! remover. Lock order: the map of logs, then a log, then the queue.
 //!
 //! - `recovery`: recovers the logs of a stopped directory, and starts a fresh journal file.
 //! - `journal_writer`: group commits.
@@ -9,8 +9,6 @@
 //! - `chooser`: the size from which an append bypasses the journal, and when a commit waits for more appends.
 //! - `housekeeper`: checkpoints and journal files.
 //! - `flush`: a sync of one log on request.
-//! - `burst_policy`: when writeback is deferred.
-//! - `bursts`: the task that applies that policy.
 //! - `cleaner`: compaction, dirtiest log first.
 //! - `expiry`: idle producers, and the memory budget of producer state.
 //! - `integrity`: corrupt logs, and requests for a scrub.
@@ -19,8 +17,6 @@
 //! - `callbacks`: what the tasks report to the server and request from it.
 //! - `checkpoint_files`: the text files Kafka reads, written on a clean stop.
 
-mod burst_policy;
-mod bursts;
 mod bypass;
 mod callbacks;
 mod checkpoint_files;
@@ -154,8 +150,7 @@ struct Tasks {
     /// The task that removes deleted files. It ends when `stop_cleaning` is set.
     remover: Mutex<Option<JoinHandle<()>>>,
     cleaner: Mutex<Option<JoinHandle<()>>>,
-    bursts: Mutex<Option<JoinHandle<()>>>,
-    /// Stops the cleaner, the remover and the burst task. These three tasks stop before the other tasks do.
+    /// Stops the cleaner and the remover, which stop before the other tasks do.
     stop_cleaning: tokio::sync::watch::Sender<bool>,
     closing: tokio::sync::watch::Sender<bool>,
 }
@@ -204,10 +199,6 @@ impl LogManager {
         let (closing, closed) = tokio::sync::watch::channel(false);
         let (stop_cleaning, stopped) = tokio::sync::watch::channel(false);
         let remover = remover::run(Arc::clone(&shared), stopped.clone());
-        let bursts = shared.options.burst_bytes.map(|_| {
-            let run = bursts::run(Arc::clone(&shared), stopped.clone());
-            spawn_owner(&env.exit, "journal bursts", run)
-        });
         let cleaner = options_clean.then(|| {
             spawn_owner(
                 &env.exit,
@@ -228,7 +219,6 @@ impl LogManager {
             ))),
             remover: Mutex::new(Some(spawn_owner(&env.exit, "log remover", remover))),
             cleaner: Mutex::new(cleaner),
-            bursts: Mutex::new(bursts),
             stop_cleaning,
             closing,
         };
@@ -433,7 +423,7 @@ impl LogManager {
         broker_epoch: Option<BrokerEpoch>,
     ) -> Result<(), LogError> {
         self.tasks.stop_cleaning.send_replace(true);
-        for task in [&self.tasks.cleaner, &self.tasks.remover, &self.tasks.bursts] {
+        for task in [&self.tasks.cleaner, &self.tasks.remover] {
             let task = task.lock().take();
             if let Some(task) = task {
                 let _ = task.await;
@@ -468,10 +458,8 @@ impl LogManager {
             housekeeper,
             remover,
             cleaner,
-            bursts,
-            ..
-        } = &*self.tasks;
-        let tasks = [writer, housekeeper, remover, cleaner, bursts].map(|task| task.lock().take());
+            .. } = &*self.tasks;
+        let tasks = [writer, housekeeper, remover, cleaner].map(|task| task.lock().take());
         tasks.iter().flatten().for_each(JoinHandle::abort);
         for task in tasks.into_iter().flatten() {
             let _ = task.await;
@@ -492,14 +480,6 @@ impl LogManager {
         self.shared.journal.files.growth_bytes()
     }
 
-    /// Reports the free bytes of the data directory's volume. If the volume is filling up, the journal removes the
-    /// extra files that it keeps for bursts.
-    pub fn note_available_space(&self, bytes: u64) {
-        if self.shared.journal.files.must_shrink(bytes) {
-            self.shared.housekeeper.wake();
-        }
-    }
-
     /// The counters since the start, and the current usage.
     #[must_use]
     pub fn stats(&self) -> LogStats {
@@ -514,7 +494,6 @@ impl LogManager {
         });
         LogStats {
             checkpoint_lag_bytes: shared.housekeeper.since_checkpoint(),
-            bursts: shared.bursts.count(),
             pending_bytes: shared.journal.queue.pending_bytes(),
             journal_files_live: live,
             journal_files_free: free,

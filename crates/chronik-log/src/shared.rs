@@ -1,6 +1,6 @@
 //! The state that the logs of one data directory share with each other and with the manager's tasks.
 //!
-//! The fields `journal`, `housekeeper`, `bursts`, `cleaner` and `remover` each belong to one background task, and the
+//! The fields `journal`, `housekeeper`, `cleaner` and `remover` each belong to one background task, and the
 //! logs pass work to the task through that field. The log type is a generic parameter `L`, so that the `log` module
 //! imports this module and not the reverse.
 //!
@@ -13,7 +13,6 @@
 
 pub(crate) mod backoff;
 
-mod bursts;
 mod cleaner;
 mod descriptors;
 mod housekeeper;
@@ -32,7 +31,6 @@ use crate::codec_pool::CodecPool;
 use crate::config::{Layout, LogManagerOptions, MaintenanceOptions};
 use crate::journal::Journal;
 use crate::stats::Counters;
-use bursts::BurstState;
 use cleaner::CleanerState;
 use descriptors::Descriptors;
 use housekeeper::HousekeeperState;
@@ -51,7 +49,6 @@ pub(crate) struct SharedState<L> {
     maintenance: watch::Sender<MaintenanceOptions>,
     pub(crate) journal: Journal<L>,
     pub(crate) housekeeper: HousekeeperState<L>,
-    pub(crate) bursts: BurstState,
     pub(crate) cleaner: CleanerState<L>,
     pub(crate) remover: RemoverState<L>,
     pub(crate) codecs: CodecPool,
@@ -72,7 +69,6 @@ impl<L> SharedState<L> {
             maintenance: watch::Sender::new(options.maintenance),
             journal: Journal::new(&env.disk, layout.journal(), &options),
             housekeeper: HousekeeperState::new(),
-            bursts: BurstState::default(),
             cleaner: CleanerState::new(&options),
             remover: RemoverState::new(env.clone(), layout.clone()),
             codecs: CodecPool::new(
@@ -96,7 +92,6 @@ impl<L> SharedState<L> {
     /// Whether enough bytes were journaled to start a checkpoint.
     pub(crate) fn is_checkpoint_due(&self) -> bool {
         self.housekeeper.since_checkpoint() >= self.options.checkpoint_bytes
-            && !self.bursts.is_deferring()
     }
 
     /// Returns the current values of the settings that can change while the logs are open.

@@ -48,8 +48,6 @@ pub struct LogStats {
     pub journal_bytes: u64,
     /// Bytes of large appends that were synced in their segments instead of the journal.
     pub bypassed_bytes: u64,
-    /// Bursts for which the writeback of segments was deferred.
-    pub bursts: u64,
     /// Microseconds spent in commits.
     pub sync_micros: u64,
     /// Commits per bucket of [`SYNC_MICROS_BOUNDS`], with a last bucket for slower commits.

@@ -162,10 +162,6 @@ pub struct NodeConfig {
     pub quota_windows: QuotaWindows,
     /// `chronik.journal.bypass.bytes`; `None` journals everything.
     pub journal_bypass_bytes: Option<u64>,
-    /// `chronik.journal.burst.bytes`; with `None`, the journal does not grow to absorb bursts of writes.
-    pub journal_burst_bytes: Option<u64>,
-    /// `chronik.journal.burst.min.bytes.per.second`
-    pub journal_burst_bytes_per_second: u64,
     /// `chronik.checkpoint.max.bytes`
     pub checkpoint_bytes_max: u64,
     /// `chronik.disk.reserve.bytes`; with `None`, the reserve is chosen at startup.
@@ -378,8 +374,6 @@ impl NodeConfig {
             quota_windows: read.quota_windows()?,
             journal_bypass_bytes: Some(read.get(&key::JOURNAL_BYPASS_BYTES))
                 .filter(|bytes| *bytes > 0),
-            journal_burst_bytes: read.journal_burst_bytes()?,
-            journal_burst_bytes_per_second: read.get(&key::JOURNAL_BURST_MIN_BYTES_PER_SECOND),
             checkpoint_bytes_max: read.get(&key::CHECKPOINT_MAX_BYTES),
             disk_reserve_bytes: Some(read.get(&key::DISK_RESERVE_BYTES)).filter(|bytes| *bytes > 0),
             metadata_snapshots: SnapshotLimits::default(),
@@ -503,21 +497,6 @@ impl Reader<'_> {
             _ => return Ok(Some(url)),
         };
         Err(self.invalid(NAME, problem))
-    }
-
-    /// Reads `chronik.journal.burst.bytes`. Its default does not apply if an operator has set the journal's location or
-    /// size.
-    fn journal_burst_bytes(&self) -> Result<Option<u64>, InvalidSetting> {
-        const NAME: &str = name::JOURNAL_BURST_BYTES;
-        let others = [
-            name::JOURNAL_DIR,
-            name::JOURNAL_FILE_BYTES,
-            name::JOURNAL_FILES_MAX,
-            name::CHECKPOINT_MAX_BYTES,
-        ];
-        let is_set = |name| self.is_given(name) && !self.text(name).is_empty();
-        let yields = !is_set(NAME) && others.into_iter().any(is_set);
-        Ok(Some(self.parsed(NAME)?).filter(|bytes| *bytes > 0 && !yields))
     }
 
     fn groups(&self) -> Result<GroupConfig, InvalidSetting> {

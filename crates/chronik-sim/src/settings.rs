@@ -22,8 +22,8 @@ pub(crate) struct Settings {
     journal_file_bytes: Option<u64>,
     journal_files_max: Option<u64>,
     journal_bypass_bytes: Option<u64>,
-    /// If set, any write load counts as a burst.
-    journal_burst_bytes: Option<u64>,
+    /// If it is small, recovery syncs the logs instead of copying the journal.
+    checkpoint_bytes: Option<u64>,
     pub(crate) disk_bytes: Option<u64>,
     /// The process's limit of file descriptors.
     pub(crate) open_files_max: usize,
@@ -47,7 +47,7 @@ impl Settings {
         journal_file_bytes: Some(MIB),
         journal_files_max: None,
         journal_bypass_bytes: None,
-        journal_burst_bytes: None,
+        checkpoint_bytes: None,
         disk_bytes: None,
         open_files_max: 8192,
         memory_budget_bytes: 64 * MIB,
@@ -89,7 +89,7 @@ impl Settings {
             // 4, 16 and 32 Mbit/s.
             link_bytes_per_second: sometimes(&rng, 5, &[500_000, 2_000_000, 4_000_000]),
             journal_bypass_bytes: sometimes(&rng, 3, &[1, 4 * KIB]),
-            journal_burst_bytes: sometimes(&rng, 3, &[4 * MIB, 8 * MIB]),
+            checkpoint_bytes: sometimes(&rng, 3, &[64 * KIB]),
         }
     }
 
@@ -101,17 +101,10 @@ impl Settings {
     /// The limits that are node settings, with the names of those settings.
     pub(crate) fn of_node(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let retention = self.offsets_retention_minutes;
-        let burst = self.journal_burst_bytes;
-        // The journal grows only if a burst spans several checkpoints, so checkpoints are made small.
-        let checkpoint = burst.map(|_| 64 * KIB).or(self.journal_file_bytes);
+        let checkpoint = self.checkpoint_bytes.or(self.journal_file_bytes);
         present([
             ("chronik.journal.file.bytes", self.journal_file_bytes),
             ("chronik.checkpoint.max.bytes", checkpoint),
-            ("chronik.journal.burst.bytes", burst),
-            (
-                "chronik.journal.burst.min.bytes.per.second",
-                burst.map(|_| 1),
-            ),
             ("chronik.journal.files.max", self.journal_files_max),
             ("chronik.journal.bypass.bytes", self.journal_bypass_bytes),
             (

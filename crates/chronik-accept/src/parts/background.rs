@@ -124,10 +124,8 @@ async fn start_quiet(
     let environment = [
         ("CHRONIK_JOURNAL_FILE_BYTES", &*journal.to_string()),
         ("CHRONIK_CHECKPOINT_MAX_BYTES", "1099511627776"),
-        // The journal bypass and the burst mode are off. With the bypass, large batches would skip the journal and
-        // never fill it. With the burst mode, the node would prepare extra journal files, which is background work.
+        // With the bypass, large batches would skip the journal and never fill it.
         ("CHRONIK_JOURNAL_BYPASS_BYTES", "0"),
-        ("CHRONIK_JOURNAL_BURST_BYTES", "0"),
     ];
     let node = setup.node(data, at, &environment).start()?;
     create(&node, |_| Vec::new()).await?;

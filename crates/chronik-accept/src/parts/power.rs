@@ -24,14 +24,12 @@ const SMALL: [(&str, &str); 2] = [
 /// Settings that force different write paths. The rounds cycle through them:
 ///
 /// 1. The defaults.
-/// 2. The node treats any load as a burst, during which it syncs no segment.
+/// 2. Checkpoints are frequent, and recovery syncs the logs instead of copying the journal.
 /// 3. Every append bypasses the journal and is synced in its segment. Normally only large appends do this.
 /// 4. Appends of a few KiB bypass the journal, so that journal syncs and segment syncs alternate.
 const WRITE_PATH_SETTINGS: [&[(&str, &str)]; 4] = [
     &[],
     &[
-        ("CHRONIK_JOURNAL_BURST_BYTES", "67108864"),
-        ("CHRONIK_JOURNAL_BURST_MIN_BYTES_PER_SECOND", "1"),
         ("CHRONIK_CHECKPOINT_MAX_BYTES", "131072"),
     ],
     &[("CHRONIK_JOURNAL_BYPASS_BYTES", "1")],

@@ -93,7 +93,6 @@ async fn salvage(dir: &Path) -> Result<Report, String> {
     let options = LogManagerOptions {
         salvages: true,
         cleaner_enable: false,
-        burst_bytes: None,
         open_files_max: chronik_io::open_files_max() / 2,
         ..LogManagerOptions::default()
     };

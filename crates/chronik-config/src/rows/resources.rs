@@ -46,20 +46,12 @@ rows! {
         u64 = long(1_048_576, 1_099_511_627_776).default("134217728"),
         "Size of each file of the journal, the write-ahead log shared by all partitions, in bytes; capped so that all \
          journal files together take a sixteenth of the volume.";
-    Node JOURNAL_BURST_BYTES = "chronik.journal.burst.bytes": u64 = long(0, 1_099_511_627_776).default("2147483648"),
-        "Size to which the journal grows after a burst, in bytes; it then absorbs bursts of half that size. Capped at \
-         a sixteenth of the volume, a sixth of the memory and 64 files. 0 turns this off, which is the default if \
-         chronik.journal.dir, chronik.journal.file.bytes, chronik.journal.files.max or chronik.checkpoint.max.bytes \
-         is set.";
-    Node JOURNAL_BURST_MIN_BYTES_PER_SECOND = "chronik.journal.burst.min.bytes.per.second":
-        u64 = long(1, MAX).default("8388608"),
-        "Write rate of the node from which the journal absorbs it as a burst.";
     Node JOURNAL_FILES_MAX = "chronik.journal.files.max": usize = int(2, 64).default("4"),
-        "Maximum number of journal files, apart from those for bursts.";
+        "Maximum number of journal files.";
     Node CHECKPOINT_MAX_BYTES = "chronik.checkpoint.max.bytes":
         u64 = long(65536, 1_099_511_627_776).default("134217728"),
-        "Journal data that can await a checkpoint outside of a burst, in bytes; a larger value lengthens crash \
-         recovery. Capped at a sixteenth of the volume divided by twice chronik.journal.files.max.";
+        "Journal data that can await a checkpoint, in bytes; a larger value lengthens crash recovery. \
+         Capped at a sixteenth of the volume divided by twice chronik.journal.files.max.";
     Node DISK_RESERVE_BYTES = "chronik.disk.reserve.bytes": u64 = long(0, MAX).default("0"),
         "Free disk space below which produce requests are rejected, in bytes; 0 means 1 GiB or 5% of the file system, \
          whichever is smaller.";

@@ -441,15 +441,6 @@ impl File for RealFile {
         self.pool.hint(move || start_writeback(&fd, offset, len));
     }
 
-    #[cfg(target_os = "linux")]
-    fn write_back(&self, offset: u64, len: u64) -> IoFuture<()> {
-        let fd = Arc::clone(&self.fd);
-        let range = (offset.cast_signed(), len.cast_signed());
-        let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        let write = move || sync_range(fd.as_fd(), range, flags);
-        self.pool.run(Urgency::Background, write)
-    }
-
     fn sync(&self) -> IoFuture<()> {
         let fd = Arc::clone(&self.fd);
         self.pool.run(Urgency::Background, move || {

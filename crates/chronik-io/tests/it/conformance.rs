@@ -206,7 +206,6 @@ async fn a_commit_is_a_write_and_a_sync(fixture: Fixture) {
     file.commit(bufs, 1).await.unwrap();
     assert_eq!(content(&*file), "\0abcd");
     file.start_writeback(0, 5);
-    file.write_back(0, 4096).await.unwrap();
     file.sync().await.unwrap();
     fixture.disk.sync_dir(&fixture.dir).await.unwrap();
 }

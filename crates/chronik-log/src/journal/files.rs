@@ -4,8 +4,7 @@
 //! written, the next file to switch to, and a spare file for the output of recovery. The next file and the spare stay
 //! small until the journal holds more than its startup records. The writer takes the spare only as a last resort.
 //!
-//! Files beyond `journal_files_max` are burst files, which absorb bursts of writes. No disk space is reserved for burst
-//! files, and they are removed while the volume is nearly full.
+//! Free files beyond `journal_files_max` are removed.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -42,10 +41,6 @@ struct Inner {
     live: VecDeque<(u64, JournalFile)>,
     /// The free files, smallest first.
     free: Vec<JournalFile>,
-    /// A burst file that is being prepared, with the number of bytes zeroed so far.
-    growing: Option<(JournalFile, u64)>,
-    /// Whether the volume lacked space for burst files at the last check.
-    is_volume_filling: bool,
     last_slot: u32,
     /// The space that remained in the current file after the last write.
     unwritten_bytes: u64,
@@ -149,18 +144,6 @@ impl Files {
         inner.unwritten_bytes + next_bytes < inner.full_size(&self.options) / 2
     }
 
-    /// The number of bytes that can be journaled before the writer must switch to its last available file. That switch
-    /// triggers a checkpoint.
-    pub(crate) fn available_bytes(&self) -> u64 {
-        let inner = self.inner.lock();
-        match inner.free.as_slice() {
-            [_spare, _last, others @ ..] => {
-                inner.unwritten_bytes + others.iter().map(|file| file.bytes).sum::<u64>()
-            }
-            _ => 0,
-        }
-    }
-
     /// Whether a checkpoint can free a file.
     pub(crate) fn has_older_live(&self) -> bool {
         self.inner.lock().live.len() > 1
@@ -251,9 +234,6 @@ impl Files {
         mut pause: impl FnMut() -> Duration,
     ) -> Result<(), FileError> {
         let left = self.options.journal_free_bytes_min;
-        let is_filling =
-            self.has_burst_files() && !self.has_space_for(&self.dir, 0, self.burst_floor());
-        self.inner.lock().is_volume_filling = is_filling;
         loop {
             self.remove_surplus()?;
             let missing = self.inner.lock().missing(&self.options);
@@ -270,63 +250,6 @@ impl Files {
         }
     }
 
-    /// Whether the burst files must be removed, given that the volume has `available` bytes free.
-    pub(crate) fn must_shrink(&self, available: u64) -> bool {
-        available < self.burst_floor() && self.has_burst_files()
-    }
-
-    fn has_burst_files(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.growing.is_some() || inner.full_size_count(&self.options) > files_max(&self.options)
-    }
-
-    /// The minimum free disk space that is required to keep burst files.
-    fn burst_floor(&self) -> u64 {
-        let burst_bytes = self.options.burst_bytes.unwrap_or(0);
-        self.options
-            .journal_free_bytes_min
-            .saturating_add(burst_bytes)
-    }
-
-    /// Performs one step of preparing a burst file. Returns false if the journal has all its burst files, or if the
-    /// volume lacks the space.
-    pub(crate) async fn grow(&self) -> Result<bool, FileError> {
-        let growing = self.inner.lock().growing.clone();
-        let Some((file, filled)) = growing else {
-            let (bytes, missing) = self.inner.lock().missing_for_bursts(&self.options);
-            // Require twice the space that the missing files need. The margin keeps burst files from being repeatedly
-            // created and removed.
-            let needed = (missing as u64 * bytes).saturating_mul(2);
-            if missing == 0 || !self.has_space_for(&self.dir, needed, self.burst_floor()) {
-                return Ok(false);
-            }
-            let file = self.allocate(bytes).await?;
-            let mut inner = self.inner.lock();
-            inner.growing = Some((file, 0));
-            inner.is_volume_filling = false;
-            return Ok(true);
-        };
-        let mut result = self.fill_step(&file, filled).await;
-        let is_complete = filled + FILL_STEP_BYTES >= file.bytes;
-        if is_complete && result.is_ok() {
-            result = self.sync_names().await;
-        }
-        let mut inner = self.inner.lock();
-        // Check that the file is still wanted: it may have been removed during this step because the volume is filling
-        // up.
-        let is_wanted = inner.growing.take().is_some();
-        result?;
-        match (is_wanted, is_complete) {
-            (true, true) => {
-                inner.add_free(file);
-                self.freed.notify_one();
-            }
-            (true, false) => inner.growing = Some((file, filled + FILL_STEP_BYTES)),
-            (false, _) => {}
-        }
-        Ok(is_wanted)
-    }
-
     async fn prepare(
         &self,
         bytes: u64,
@@ -340,7 +263,8 @@ impl Files {
                 tokio::time::sleep(pause).await;
             }
         }
-        self.sync_names().await?;
+        let synced = self.disk.sync_dir(&self.dir).await;
+        synced.map_err(|e| FileError::new("sync", &self.dir, e))?;
         Ok(made)
     }
 
@@ -365,18 +289,12 @@ impl Files {
         synced.map_err(|e| FileError::new("sync", &made.path, e))
     }
 
-    async fn sync_names(&self) -> Result<(), FileError> {
-        let synced = self.disk.sync_dir(&self.dir).await;
-        synced.map_err(|e| FileError::new("sync", &self.dir, e))
-    }
-
     /// Removes the free files that are no longer needed, such as those replaced by files of the right size.
     fn remove_surplus(&self) -> Result<(), FileError> {
         loop {
             let Some(file) = self.inner.lock().take_surplus(&self.options) else {
                 return Ok(());
             };
-            // The file may be gone already, because a burst file is deleted if a write fails during its preparation.
             remove_obsolete(&*self.disk, &file.path)
                 .map_err(|e| FileError::new("remove", &file.path, e))?;
         }
@@ -385,8 +303,7 @@ impl Files {
     /// The number of live files, the number of free files, and the total size of all files.
     pub(crate) fn usage(&self) -> (usize, usize, u64) {
         let inner = self.inner.lock();
-        let growing = inner.growing.iter().map(|(file, _)| file);
-        let bytes = inner.all().chain(growing).map(|file| file.bytes).sum();
+        let bytes = inner.all().map(|file| file.bytes).sum();
         (inner.live.len(), inner.free.len(), bytes)
     }
 
@@ -463,34 +380,14 @@ impl Inner {
         is_missing.then_some(Missing::FullSize(full_size))
     }
 
-    /// The maximum number of full-size files, including burst files.
-    fn files_allowed(&self, options: &LogManagerOptions) -> usize {
-        let bytes = options.burst_bytes.filter(|_| !self.is_volume_filling);
-        let for_bursts = bytes.unwrap_or(0) / self.full_size(options);
-        files_max(options).max(usize::try_from(for_bursts).unwrap_or(usize::MAX))
-    }
-
-    /// Returns the file size and the number of additional files that the journal needs to absorb the largest burst.
-    fn missing_for_bursts(&self, options: &LogManagerOptions) -> (u64, usize) {
-        let full_size = self.full_size(options);
-        let wanted = usize::try_from(options.burst_bytes.unwrap_or(0) / full_size).unwrap_or(0);
-        (
-            full_size,
-            wanted.saturating_sub(self.full_size_count(options)),
-        )
-    }
-
     fn take_surplus(&mut self, options: &LogManagerOptions) -> Option<JournalFile> {
-        if self.is_volume_filling && self.growing.is_some() {
-            return self.growing.take().map(|(file, _)| file);
-        }
         let least = spare_bytes(options, self.catalog_bytes);
         let full_size = self.full_size(options);
         let spare = self.spare(options)?;
         let large_enough = self.large_enough_count(options);
         // As long as older live files are waiting for a checkpoint, keep two free files besides the spare, even if that
         // exceeds the file limit. The writer uses these two files until the checkpoint has freed the older files.
-        let has_too_many = self.full_size_count(options) > self.files_allowed(options)
+        let has_too_many = self.full_size_count(options) > files_max(options)
             && (self.live.len() == 1 || self.free.len() > FILES_MIN);
         let is_surplus = |bytes: u64| match bytes {
             _ if bytes < least => large_enough >= FILES_MIN,

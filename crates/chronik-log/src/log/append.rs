@@ -360,7 +360,6 @@ impl PartitionLog {
             }
         }
         if state.class == Durability::QuorumFsync
-            && !shared.bursts.is_deferring()
             && let Some(active) = state.active()
         {
             active.write_back_early();

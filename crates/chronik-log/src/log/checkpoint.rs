@@ -23,7 +23,7 @@ use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
 
-use super::segment::{Segment, Writeback};
+use super::segment::Segment;
 use super::snapshots::{LargeSnapshot, SnapshotPlan};
 use super::{Gate, OWNER_FILE, PartitionLog, Shared, State, Written};
 use crate::epochs;
@@ -478,18 +478,6 @@ impl PartitionLog {
         // Keep the log on the dirty list even if `oldest` is `None`, because operations that are still queued may be
         // about to enter the current journal file.
         oldest
-    }
-
-    /// Starts the writeback of up to about `bytes_max` bytes whose writeback was deferred during a burst of writes.
-    /// Returns `None` if no such data is left.
-    pub(crate) fn write_back(&self, bytes_max: u64) -> Option<Writeback> {
-        let mut state = self.lock();
-        if state.class != Durability::QuorumFsync || state.gate == Gate::Deleted {
-            return None;
-        }
-        let first = state.first_unsynced_segment();
-        let mut segments = state.segments.range_mut(first..);
-        segments.find_map(|segment| segment.write_back(bytes_max))
     }
 
     /// Whether all appended data will survive a power cut once the journal queue is flushed. That holds if the log

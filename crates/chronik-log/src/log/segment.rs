@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_io::fs::{File, IoFuture, OpenMode};
+use chronik_io::fs::{File, OpenMode};
 use chronik_io::page_bytes;
 use chronik_types::{Offset, Timestamp};
 
@@ -73,13 +73,6 @@ pub(super) struct Segment {
 /// While a segment grows, writeback is started each time this many bytes have accumulated. A checkpoint would otherwise
 /// write everything at once, and delay the journal's syncs.
 const WRITEBACK_BYTES: u64 = 256 << 10;
-
-/// A writeback that has begun.
-pub(crate) struct Writeback {
-    pub(crate) path: PathBuf,
-    pub(crate) bytes: u64,
-    pub(crate) done: IoFuture<()>,
-}
 
 /// The name of a file of the segment at `base`.
 pub(super) fn file_name(base: Offset, suffix: &str) -> String {
@@ -217,17 +210,6 @@ impl Segment {
             file.start_writeback(self.written_back, whole - self.written_back);
         }
         self.written_back = whole;
-    }
-
-    /// Starts writeback of the oldest pages that were not written back yet, up to about `bytes_max`.
-    pub(super) fn write_back(&mut self, bytes_max: u64) -> Option<Writeback> {
-        let left = self.whole_pages().saturating_sub(self.written_back);
-        let bytes = left.min(bytes_max.next_multiple_of(page_bytes()));
-        let file = self.file.as_ref().filter(|_| self.dirty && bytes > 0)?;
-        let done = file.write_back(self.written_back, bytes);
-        self.written_back += bytes;
-        let path = self.path.clone();
-        Some(Writeback { path, bytes, done })
     }
 
     /// Marks the segment as clean, because a sync of everything written so far is starting.

@@ -11,9 +11,8 @@
 //! measured. No durability guarantee depends on the choice.
 //!
 //! While the segment path is chosen, the size threshold is lower, so smaller appends [bypass](super::bypass) the
-//! journal too. A segment sync may then wait for more appends. In a burst, all appends go to the journal until the
-//! device is saturated. A small journal commit may also wait for more appends (see the `gather` module),
-//! or start before the previous one has ended (see the `overlap` module).
+//! journal too. A segment sync may then wait for more appends. A small journal commit may also wait for more
+//! appends (see the `gather` module), or start before the previous one has ended (see the `overlap` module).
 
 mod gather;
 mod overlap;
@@ -53,11 +52,6 @@ const FORGET: Duration = Duration::from_secs(3);
 /// The longest time for which `CommitPath::Segments` stays chosen. The journal is then measured again, because other
 /// work may have slowed the journal during its last measurement.
 const SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(600);
-/// In a burst, the journal seems faster than it is, because the writes to the segments are deferred. Only this
-/// percentage of the journaled bytes therefore counts towards the journal's throughput. The percentage is an estimate,
-/// so the journal is measured again sooner than usual, after `BURST_SEGMENTS_PHASE_MAX`.
-const BURST_PERCENT: u64 = 60;
-const BURST_SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(30);
 /// With `CommitPath::Segments`, a sync waits to collect more appends. The wait ends after `WAIT_MAX`, or earlier if no
 /// append has arrived for `QUIET`. Waiting helps because each sync costs several writes per file, and a cloud volume
 /// allows only a few thousand writes a second.
@@ -153,8 +147,6 @@ struct Load {
 pub(super) struct Chooser {
     /// `chronik.journal.bypass.bytes`.
     bypass_bytes: Option<u64>,
-    /// Whether the writeback of segments is deferred.
-    is_burst: bool,
     pub(super) gather: Gather,
     pub(super) overlap: Overlap,
     last_end: Option<Instant>,
@@ -166,17 +158,12 @@ impl Chooser {
     pub(super) fn new(bypass_bytes: Option<u64>) -> Self {
         Self {
             bypass_bytes,
-            is_burst: false,
             gather: Gather::default(),
             overlap: Overlap::default(),
             last_end: None,
             period: Period::default(),
             load: None,
         }
-    }
-
-    pub(super) fn set_burst(&mut self, is_burst: bool) {
-        self.is_burst = is_burst;
     }
 
     /// Whether a commit may start beside one in flight. It may not while waiting for more appends pays off, because
@@ -195,7 +182,6 @@ impl Chooser {
     /// The current size threshold. A log's appends bypass the journal if the log has at least this many pending bytes.
     pub(super) fn bypass_bytes(&self) -> Option<u64> {
         match self.commit_path() {
-            CommitPath::Journal if self.is_burst => None,
             CommitPath::Journal => self.bypass_bytes,
             CommitPath::Segments => self.bytes_min(),
         }
@@ -232,11 +218,6 @@ impl Chooser {
     }
 
     pub(super) fn on_committed(&mut self, now: Instant, commit: Commit) {
-        let percent = if self.is_burst && commit.commit_path == CommitPath::Journal {
-            BURST_PERCENT
-        } else {
-            100
-        };
         let is_chosen = commit.commit_path == self.commit_path();
         let last_end = self.last_end.replace(now);
         let period = &mut self.period;
@@ -249,8 +230,8 @@ impl Chooser {
             return;
         };
         period.has_gap |= last_end.is_some_and(|end| commit.began >= end + GAP);
-        period.bytes += commit.bytes * percent / 100;
-        period.large_bytes += commit.large_bytes * percent / 100;
+        period.bytes += commit.bytes ;
+        period.large_bytes += commit.large_bytes ;
         if is_chosen {
             period.commits += 1;
             period.waiting +=
@@ -292,13 +273,8 @@ impl Chooser {
         let Some(segments_phase) = &mut load.segments_phase else {
             load.journal.add(period.bytes, time);
             load.segments_phase = (now >= load.next_trial).then_some(SegmentsPhase {
-                until: now
-                    + if self.is_burst {
-                        BURST_SEGMENTS_PHASE_MAX
-                    } else {
-                        SEGMENTS_PHASE_MAX
-                    },
-                periods: 0,
+                until: now + SEGMENTS_PHASE_MAX,
+periods: 0,
                 rate: Rate::default(),
             });
             return;
@@ -442,30 +418,6 @@ mod tests {
             model.commit(CAPPED, Duration::from_secs(10));
             assert_eq!(model.0.commit_path(), CommitPath::Journal);
         }
-    }
-
-    #[test]
-    fn a_burst_uses_the_journal_unless_it_saturates_the_device() {
-        let mut model = Model::new();
-        model.0.set_burst(true);
-        let saturated = Device {
-            journal: 125,
-            ..CAPPED
-        };
-        let light = Device {
-            pending_bytes: 320 << 10,
-            ..saturated
-        };
-        assert_eq!((model.run(light, 5), model.0.bypass_bytes()), (0, None));
-        assert!(model.run(saturated, 10) >= 90);
-        assert_eq!(model.0.bypass_bytes(), Some(32 << 10));
-        model.0.set_burst(false);
-        assert_eq!(model.run(CAPPED, 10), 100);
-        model.run(saturated, 20);
-        assert!(
-            model.run(saturated, 60) <= 3,
-            "the journal keeps its rate after the burst"
-        );
     }
 
     #[test]

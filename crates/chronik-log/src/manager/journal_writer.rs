@@ -204,7 +204,6 @@ impl Writer {
             entries.append(&mut added);
         }
         let logs = &self.logs;
-        self.chooser.set_burst(self.shared.bursts.is_deferring());
         self.bypass.route(entries, &mut self.held);
         self.bypass
             .plan(&self.shared, &mut self.held, &self.chooser, |log| {
@@ -374,13 +373,10 @@ impl Writer {
     /// Applies durable entries, and subtracts them from the queue's pending bytes.
     fn complete(&mut self, entries: Vec<Entry>) -> Result<(), FileError> {
         let bytes = bytes_of(&entries);
-        // A backlog is no burst. Writeback that was deferred for it would later delay the commits of all logs.
-        let backlog_bytes = bytes_of(entries.iter().filter(|entry| entry.backlog.is_some()));
         let catalog_before = self.catalog_bytes;
         self.apply(entries)?;
         self.release(bytes);
         let shared = &*self.shared;
-        shared.bursts.note_load(bytes - backlog_bytes);
         if self.catalog_bytes != catalog_before
             && shared.journal.files.set_catalog_bytes(self.catalog_bytes)
         {

@@ -7,8 +7,7 @@
 //!
 //! If the disk has no space for a new file, recovery does not copy the operations. Instead it syncs the logs as a
 //! checkpoint does, and writes only their state records to an unused journal file. Recovery also skips the copy if it
-//! has more than two checkpoint intervals of data to replay, for example after a burst. Copying that much data would
-//! double the startup time.
+//! has more than two checkpoint intervals of data to replay. Copying that much data would double the startup time.
 
 mod damage;
 

@@ -456,8 +456,8 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     let rng = Rng::seeded(seed);
     // The seed selects one of three cases: no append bypasses the journal, every append does, or only large appends do.
     let bypass_bytes = [None, Some(1), Some(3000)][(seed % 3) as usize];
-    // In half of the runs, the options make any load count as a burst. These options also have a small
-    // `checkpoint_bytes`, so that recovery does not copy the replayed appends to a new journal file.
+    // In half of the runs, `checkpoint_bytes` is so small that recovery does not copy the replayed appends to a new
+    // journal file.
     let options = || match seed / 3 % 2 {
         0 => LogManagerOptions {
             bypass_bytes,
@@ -465,8 +465,6 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
         },
         _ => LogManagerOptions {
             bypass_bytes,
-            burst_bytes: Some(6 * (96 << 10)),
-            burst_bytes_per_second: 1,
             checkpoint_bytes: 2 << 10,
             ..tiny()
         },

@@ -1,6 +1,5 @@
 //! The integration tests of chronik-log, in one binary.
 
-mod bursts;
 mod bypass;
 mod compact;
 mod compacted_replicas;

@@ -24,7 +24,6 @@ pub(crate) fn options() -> LogManagerOptions {
         journal_frame_bytes_max: 16 << 10,
         // The bypass is off, so that large appends go to the journal. The tests of the bypass turn it on.
         bypass_bytes: None,
-        burst_bytes: None,
         checkpoint_bytes: 1 << 40,
         idle_cover: Duration::from_millis(100),
         ..LogManagerOptions::default()

@@ -47,10 +47,6 @@ impl Derived<'_> {
                 (logs.checkpoint_bytes * 2).to_string(),
             ),
             (
-                name::JOURNAL_BURST_BYTES,
-                logs.burst_bytes.unwrap_or(0).to_string(),
-            ),
-            (
                 name::JOURNAL_FILE_BYTES,
                 logs.journal_file_bytes.to_string(),
             ),

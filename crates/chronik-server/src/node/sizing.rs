@@ -1,6 +1,5 @@
 //! Reduces the sizes of the journal, the segments and the metadata log on a node with a small volume or a small memory
-//! budget. The defaults are unchanged if the node has at least a 64 GiB volume, 12 GiB of memory and a 256 MiB memory
-//! budget.
+//! budget. The defaults are unchanged if the node has at least a 64 GiB volume and a 256 MiB memory budget.
 
 use std::path::Path;
 
@@ -14,7 +13,6 @@ const MIB: u64 = 1 << 20;
 /// The node's resources, in bytes.
 pub(super) struct Sizing {
     volume: u64,
-    memory: u64,
     memory_budget: u64,
 }
 
@@ -23,7 +21,6 @@ impl Sizing {
         let total = env.disk.space(data_dir).map(|space| space.total);
         Self {
             volume: total.ok().filter(|total| *total > 0).unwrap_or(u64::MAX),
-            memory: chronik_io::memory_bytes().unwrap_or(u64::MAX),
             memory_budget: config.memory_budget() as u64,
         }
     }
@@ -38,16 +35,6 @@ impl Sizing {
         lower(&mut options.journal_first_file_bytes, file);
         lower(&mut options.checkpoint_bytes, file / 2);
         lower(&mut options.segment_bytes_max, whole_mib(self.volume / 64));
-        // A burst is extra journal space for a spike of writes. The memory limits its size, because up to half of a
-        // burst is in dirty pages, and Linux throttles writers once dirty pages exceed a tenth of the memory. The open
-        // file limit also restricts its size, because each journal file stays open.
-        let files_bytes = options.journal_file_bytes * (options.open_files_max as u64 / 4).min(64);
-        let burst_max = sixteenth.min(self.memory / 6).min(files_bytes);
-        // Bursts are disabled if their limit is below this minimum. The minimum includes two extra journal files,
-        // because a burst cannot use the last file, and the first file is already partly used.
-        let burst_min = options.burst_bytes_min() + 2 * options.journal_file_bytes;
-        let burst_bytes = options.burst_bytes.map(|bytes| bytes.min(burst_max));
-        options.burst_bytes = burst_bytes.filter(|bytes| *bytes >= burst_min);
         let buffered = whole_mib(self.memory_budget / 4);
         lower(&mut options.pending_bytes_max, buffered);
         lower(&mut options.recent_bytes, buffered);
@@ -82,7 +69,6 @@ mod tests {
     fn limited(volume_mib: u64, budget_mib: u64) -> LogManagerOptions {
         let sizing = Sizing {
             volume: volume_mib * MIB,
-            memory: budget_mib * 48 * MIB,
             memory_budget: budget_mib * MIB,
         };
         let mut options = LogManagerOptions::default();
@@ -120,8 +106,5 @@ mod tests {
             small.pending_bytes_max,
         ];
         assert_eq!(sizes, [2 * MIB, 2 * MIB, 8 * MIB]);
-        assert_eq!(limited(16 << 10, 256).burst_bytes, Some(1 << 30));
-        assert_eq!(limited(64 << 10, 128).burst_bytes, Some(1 << 30));
-        assert_eq!(limited(64 << 10, 48).burst_bytes, None);
-    }
+        }
 }

@@ -148,8 +148,6 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         journal_file_bytes: config.journal_file_bytes,
         journal_files_max: config.journal_files_max,
         bypass_bytes: config.journal_bypass_bytes,
-        burst_bytes: config.journal_burst_bytes,
-        burst_bytes_per_second: config.journal_burst_bytes_per_second,
         checkpoint_bytes: config.checkpoint_bytes_max / 2,
         codec_memory_bytes: super::budgets::codec_bytes(config),
         producer_memory_bytes: super::budgets::producer_bytes(config),

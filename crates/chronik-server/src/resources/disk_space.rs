@@ -304,9 +304,6 @@ impl DiskSpace {
             self.headroom.store(i64::MAX, Ordering::Relaxed);
             return;
         };
-        if let Some(logs) = &self.logs {
-            logs.note_available_space(space.available);
-        }
         let reserve = self.reserve_with_journal(space);
         let used = is_used(space.available, reserve, self.is_full());
         let headroom = signed(space.available.saturating_sub(reserve));

@@ -12,10 +12,6 @@ const UNCLEANABLE_MAX: usize = 100;
 /// Adds all metrics of `logs` to `scrape`.
 pub(crate) fn add(scrape: &mut Scrape, logs: &LogStats) {
     add_totals(scrape, logs);
-    let help = "Bursts for which the writeback of segments was deferred.";
-    scrape
-        .family(MetricType::Counter, "journal_bursts", help)
-        .add(&[], logs.bursts);
     let help = "Bytes of large appends that were synced in their segments, not in the journal.";
     scrape
         .family(MetricType::Counter, "journal_bypassed_bytes", help)

@@ -29,7 +29,6 @@ pub(super) fn salvage_logs(nodes: &mut Nodes<'_, '_>, node: NodeId) -> Result<()
         let options = LogManagerOptions {
             salvages: true,
             cleaner_enable: false,
-            burst_bytes: None,
             journal_file_bytes: 1 << 20,
             ..LogManagerOptions::default()
         };
