@@ -8,6 +8,7 @@
 //! Apart from these cases, idle logs cause no work. Clients have priority, so the cleaner slows down while commits are
 //! slow, and waits while the journal has no space.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -59,41 +60,55 @@ async fn round(
     stopped: &watch::Receiver<bool>,
     timed: bool,
 ) -> bool {
-    let mut failed: Vec<Arc<PartitionLog>> = Vec::new();
+    let mut failed = BTreeSet::new();
     loop {
-        let found = consider(shared, callbacks);
-        let waiting = found.waiting.iter().chain(&found.dirty);
-        for log in waiting.chain(&failed) {
+        // The candidates are ranked once for all of them, because that takes the lock of each.
+        let mut found = consider(shared, callbacks);
+        for log in found.waiting.iter().chain(&found.dirty) {
             shared.cleaner.put_back(log.id(), log);
         }
-        let is_new = |log: &&Arc<PartitionLog>| !failed.iter().any(|old| Arc::ptr_eq(old, log));
-        let Some(log) = found.dirty.iter().find(is_new) else {
+        let must_wait = !found.waiting.is_empty() || !failed.is_empty();
+        found.dirty.retain(|log| !failed.contains(&log.id()));
+        if found.dirty.is_empty() {
             if timed && found.wants_checkpoint {
                 // Request a checkpoint, because compaction stays below the recovery point, and nothing else would
                 // advance that point for a log with few writes.
                 shared.housekeeper.request_checkpoint();
             }
-            return !found.waiting.is_empty() || !failed.is_empty();
-        };
-        if *stopped.borrow() {
-            return false;
+            return must_wait;
         }
-        match clean(shared, callbacks, log, stopped.clone()).await {
-            Ok(Some(_)) => {}
-            // This happens if the log is being truncated, being deleted or changing its durability. It also happens if
-            // the node is stopping.
-            Ok(None) | Err(CleanError::Changed) => failed.push(Arc::clone(log)),
-            Err(error) => {
-                tracing::warn!(
+        for log in found.dirty {
+            if *stopped.borrow() {
+                return false;
+            }
+            if !is_due(callbacks, &log) {
+                continue;
+            }
+            match clean(shared, callbacks, &log, stopped.clone()).await {
+                Ok(Some(_)) => continue,
+                // This happens if the log is being truncated, being deleted or changing its durability. It also happens
+                // if the node is stopping.
+                Ok(None) | Err(CleanError::Changed) => {}
+                Err(error) => tracing::warn!(
                     event = "compaction_put_off",
                     log = log.dir_name(),
                     %error,
                     "compaction failed; retrying later"
-                );
-                failed.push(Arc::clone(log));
+                ),
             }
+            failed.insert(log.id());
         }
     }
+}
+
+/// Whether a log is still worth compacting. Its settings may have changed while it waited for its turn.
+fn is_due(callbacks: &Callbacks, log: &Arc<PartitionLog>) -> bool {
+    callbacks.cleanable_end(log).is_some_and(|stable| {
+        matches!(
+            log.cleanability(stable, callbacks.standing(log)),
+            Cleanability::Now(_)
+        )
+    })
 }
 
 /// The logs that are ready for compaction, and those that must wait.

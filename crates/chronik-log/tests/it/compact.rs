@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -10,6 +11,7 @@ use chronik_io::fs::Disk;
 use chronik_io::fs::sim::Fault;
 use chronik_log::{
     LogConfig, LogError, LogManager, LogManagerOptions, MaintenanceOptions, PartitionLog,
+    StableOffsets,
 };
 use chronik_protocol::{BatchBuilder, BatchIter, Codec, ProducerStamp, RecordIter};
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
@@ -582,6 +584,35 @@ async fn the_cleaner_starts_automatically_once_enough_is_dirty() {
     let stats = manager.stats();
     assert_eq!(stats.cleaner_runs, 1);
     assert!(stats.cleaner_records_dropped > 100 && stats.cleaner_read_bytes > log.size_bytes());
+}
+
+/// Counts how often the cleaner looks at a log.
+#[derive(Debug, Default)]
+struct Lookups(AtomicU64);
+
+impl StableOffsets for Lookups {
+    fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Some(log.offsets().durable_end)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compaction_does_not_look_at_all_other_logs_that_are_due() {
+    const LOGS: u64 = 60;
+    let world = SimWorld::new();
+    let (manager, _) = world.open().await;
+    let lookups = Arc::new(Lookups::default());
+    manager.set_stable_offsets(Arc::downgrade(&lookups) as _);
+    for partition in 0..LOGS as i32 {
+        let log = manager.create(key("t", partition), Durability::QuorumFsync, compacted());
+        fill(&log.unwrap(), 30, &mut Records::new());
+    }
+    manager.checkpoint().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(manager.stats().cleaner_runs, LOGS);
+    let count = lookups.0.load(Ordering::Relaxed);
+    assert!(count <= 15 * LOGS, "{count}");
 }
 
 #[tokio::test(start_paused = true)]
