@@ -101,6 +101,8 @@ pub(crate) enum Relation {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Producers {
     by_id: OrdMap<ProducerId, Arc<Producer>>,
+    /// The sum of [`Producer::snapshot_entries`].
+    snapshot_entries: usize,
     /// Invariant: the open transactions here are exactly the open transactions in `by_id`.
     unstable: UnstableTransactions,
     /// The number of transaction markers appended so far. A verification guard records this count, so that a marker
@@ -189,6 +191,29 @@ impl Producers {
     /// Updates the state for a batch appended at `now`, and returns the transaction that the batch aborts, if any. A
     /// follower calls this without checking the batch first.
     pub(crate) fn note(
+        &mut self,
+        header: &Header,
+        control: Option<ControlRecord>,
+        now: i64,
+    ) -> Option<AbortedTransaction> {
+        let id = header.producer?.id;
+        let before = self.snapshot_entries_of(id);
+        let aborted = self.note_batch(header, control, now);
+        self.snapshot_entries = self.snapshot_entries - before + self.snapshot_entries_of(id);
+        aborted
+    }
+
+    fn snapshot_entries_of(&self, id: ProducerId) -> usize {
+        let known = self.by_id.get(&id);
+        known.map_or(0, |known| known.snapshot_entries())
+    }
+
+    fn count_snapshot_entries(&mut self) {
+        let all = self.by_id.values();
+        self.snapshot_entries = all.map(|known| known.snapshot_entries()).sum();
+    }
+
+    fn note_batch(
         &mut self,
         header: &Header,
         control: Option<ControlRecord>,
@@ -292,6 +317,7 @@ impl Producers {
                 self.seen_min = self.seen_min.min(known.seen);
             } else {
                 self.last_forgotten_marker = self.last_forgotten_marker.max(known.last_marker);
+                self.snapshot_entries -= known.snapshot_entries();
                 expired.push(*id);
             }
         }
@@ -319,6 +345,7 @@ impl Producers {
         for id in matching.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.get_mut(id).into_iter().for_each(&change);
         }
+        self.count_snapshot_entries();
     }
 
     /// Replaces the whole producer state with `other`, which was built from different log contents. This invalidates
@@ -352,6 +379,7 @@ impl Producers {
                 }
             }
         }
+        self.count_snapshot_entries();
         self.unstable = replayed.unstable;
         self.seen_min = self.seen_min.min(replayed.seen_min);
     }

@@ -67,7 +67,18 @@ pub(crate) fn file_name(offset: Offset) -> String {
 
 /// Returns a lower bound of the snapshot file's size, without encoding the snapshot.
 pub(crate) fn encoded_bytes_min(producers: &Producers) -> u64 {
-    (producers.by_id.len() * ENTRY_BYTES) as u64
+    (producers.snapshot_entries * ENTRY_BYTES) as u64
+}
+
+impl Producer {
+    /// The number of this producer's entries in a snapshot.
+    pub(super) fn snapshot_entries(&self) -> usize {
+        self.batches.len().max(1) + usize::from(self.needs_time_entry())
+    }
+
+    fn needs_time_entry(&self) -> bool {
+        self.seen.abs_diff(self.last_timestamp) > SEEN_TOLERANCE_MS.unsigned_abs()
+    }
 }
 
 /// Encodes a snapshot file.
@@ -82,7 +93,7 @@ pub(crate) fn encode(
     is_unverified: bool,
     now: i64,
 ) -> Vec<u8> {
-    let mut out = Vec::with_capacity(ENTRIES_AT + 4 + producers.by_id.len() * ENTRY_BYTES);
+    let mut out = Vec::with_capacity(ENTRIES_AT + 4 + producers.snapshot_entries * ENTRY_BYTES);
     out.put_i16(VERSION);
     // The checksum and the count, which are filled in below.
     out.put_u64(0);
@@ -120,7 +131,7 @@ pub(crate) fn encode(
     reason = "a batch spans less than 2^31 offsets"
 )]
 fn encode_producer(out: &mut Vec<u8>, id: ProducerId, known: &Producer, needs_time: bool) {
-    if needs_time || known.seen.abs_diff(known.last_timestamp) > SEEN_TOLERANCE_MS.unsigned_abs() {
+    if needs_time || known.needs_time_entry() {
         out.put_i64(id.get());
         out.put_i16(NO_EPOCH);
         // Last sequence, last offset and offset delta.
@@ -213,6 +224,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
             }),
         );
     }
+    producers.count_snapshot_entries();
     for (id, known) in &producers.by_id {
         if let Some(first_offset) = known.txn_first_offset {
             producers.unstable.begin(*id, first_offset);
@@ -314,6 +326,7 @@ mod tests {
         producers
             .unstable
             .begin(ProducerId::new(7), Offset::new(10));
+        producers.count_snapshot_entries();
         let bytes = encode(&producers, &BTreeMap::new(), false, 0);
         assert_eq!(bytes.len(), 10 + 46);
         assert_eq!(decode(&bytes).unwrap().producers, producers);

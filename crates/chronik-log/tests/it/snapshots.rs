@@ -137,6 +137,29 @@ async fn a_truncation_whose_first_reading_fails_still_rebuilds_the_producers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_snapshots_of_a_growing_number_of_producers_cost_an_eighth_at_any_time() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open_with(frequent_snapshots()).await;
+    let log = create(&manager, "t", 1 << 30);
+    let written = || world.disk.counters("*.snapshot*").bytes_written;
+    for id in 0..300 {
+        for sequence in 0..5 {
+            send(&log, id, sequence, if id < 100 { 1 } else { 1500 });
+        }
+        if id >= 100 {
+            manager.checkpoint().await.unwrap();
+        }
+        assert!(
+            written() <= log.size_bytes() / 8,
+            "{} of {}",
+            written(),
+            log.size_bytes()
+        );
+    }
+    assert!(written() > 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_snapshots_of_many_producers_cost_a_fraction_of_the_appended_bytes() {
     for bypass_bytes in [None, Some(1)] {
         let world = SimWorld::new();
