@@ -35,7 +35,7 @@ pub use log::{
     AppendAsLeader, AppendImported, Appended, CleanupOffsets, Compaction, CompactionProgress,
     CompactionRun, CorruptRange, Damage, DeletedSegment, FileRegion, Finding, LocalRetention,
     LogOffsets, LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, ReadCursor,
-    ReplicaStanding, Retained, SegmentInfo, SegmentScrub, StableView,
+    ReplicaStanding, Retained, SegmentInfo, SegmentScrub, StableView, UpcomingRead, read_ahead,
 };
 pub use manager::{
     DiskActivity, DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport,

@@ -70,6 +70,7 @@ pub use eviction::LocalRetention;
 pub(crate) use gaps::{FILE_NAME as GAPS_FILE, SegmentBounds, read_gaps};
 pub use import::AppendImported;
 pub(crate) use old_log::find_old_logs;
+pub use read::ahead::{UpcomingRead, read_ahead};
 pub use read::cursor::ReadCursor;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;

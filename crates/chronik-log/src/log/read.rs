@@ -2,13 +2,14 @@
 //! compaction has overlapped with it.
 //!
 //! The log remembers the file positions at which recent reads ended. These positions are called marks. With a mark, a
-//! sequential reader needs one `pread` and no index lookup. A blocking read also starts read-ahead. The modules
-//! `region` and `tail` avoid the `pread` for records that are in memory.
+//! sequential reader needs one `pread` and no index lookup. A blocking read also starts read-ahead, and `ahead` does
+//! that for a whole fetch. The modules `region` and `tail` avoid the `pread` for records that are in memory.
 //!
 //! Compaction leaves empty batches, from which followers learn leader epochs and producer state. Reads for consumers
 //! omit empty batches, because the kafka-go client fails on two consecutive empty batches. The exception is an empty
 //! batch at the end of the range. That batch is returned by itself, so that the consumer's position reaches the end.
 
+pub(super) mod ahead;
 mod checksums;
 pub(super) mod cursor;
 pub(super) mod region;

@@ -12,6 +12,7 @@
 //! (KIP-951).
 
 mod read;
+mod read_ahead;
 mod response;
 mod visit;
 

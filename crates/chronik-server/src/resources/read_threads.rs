@@ -9,6 +9,9 @@ use tokio::sync::Semaphore;
 /// The maximum number of threads for client reads. It is half the size of the smallest blocking thread pool.
 const THREADS_MAX: usize = 64;
 
+/// Read-ahead starts only while fewer threads than this are busy, which also bounds its requests to the device.
+const HINT_THREADS_MAX: usize = 8;
+
 /// The threads for reads on behalf of clients.
 pub(crate) struct ReadThreads(Arc<Semaphore>);
 
@@ -19,9 +22,11 @@ impl Default for ReadThreads {
 }
 
 impl ReadThreads {
-    /// Starts work that no caller waits for, unless all threads are busy.
+    /// Starts work that no caller waits for, unless many threads are busy.
     pub(crate) fn hint(&self, work: impl FnOnce() + Send + 'static) {
-        if let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() {
+        if THREADS_MAX - self.0.available_permits() < HINT_THREADS_MAX
+            && let Ok(permit) = Arc::clone(&self.0).try_acquire_owned()
+        {
             task::spawn(task::blocking(move || {
                 work();
                 drop(permit);

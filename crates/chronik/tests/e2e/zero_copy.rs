@@ -49,7 +49,11 @@ fn begin_fetch(node: &Node) -> (TcpStream, usize) {
         topics: TOPICS.map(|(topic, ..)| request_for(topic).topics).concat(),
         ..request_for("")
     };
-    let frame = encode_request(7, None, VERSION, &request).unwrap();
+    begin(node, &request)
+}
+
+fn begin(node: &Node, request: &m::FetchRequest) -> (TcpStream, usize) {
+    let frame = encode_request(7, None, VERSION, request).unwrap();
     let mut socket = connect(&node.kafka);
     socket.write_all(&frame.into_bytes()).unwrap();
     let mut size = [0; 4];
@@ -107,5 +111,49 @@ async fn records_that_wait_for_a_client_take_no_memory_of_the_node() {
     assert!(grown < 3 * stored[0].len(), "{grown} bytes");
     for begun in waiting {
         assert!(end_fetch(begun) == stored);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_fetch_from_the_disk_loads_the_next_response_of_each_partition_and_no_more() {
+    const LIMIT: i32 = 1 << 20;
+    let topics = ["a", "b", "c", "d"];
+    let dir = data_dir();
+    // With this memory budget, only the last 8 MiB count as recent.
+    let settings = [
+        "chronik.scrub.bytes.per.second=0",
+        "chronik.memory.budget.bytes=33554432",
+    ];
+    let mut node = Node::spawn_with_settings("127.0.0.1:0", dir.path(), &settings);
+    node.until_ready();
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    for topic in topics.into_iter().chain(["later", "last"]) {
+        create_topic(&connection, topic, &[]).await;
+        for _ in 0..10 {
+            let written = produce(&connection, topic, batch(Codec::None, &vec![7; 600_000])).await;
+            assert_eq!(written.unwrap().0, 0);
+        }
+        let file = std::fs::File::open(segment(dir.path(), topic)).unwrap();
+        file.sync_data().unwrap();
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    }
+    let request_for = |topic| fetch_request(topic, 0, LIMIT);
+    let request = m::FetchRequest {
+        topics: topics.map(|topic| request_for(topic).topics).concat(),
+        max_bytes: 4 * LIMIT,
+        ..request_for("")
+    };
+    let records = end_fetch(begin(&node, &request));
+    assert!(records.iter().all(|batches| batches.len() > 600_000));
+    use chronik_io::fs::{Disk as _, OpenMode};
+    let disk = chronik_io::fs::RealDisk::new();
+    for topic in topics {
+        let file = disk
+            .open(&segment(dir.path(), topic), OpenMode::Read)
+            .unwrap();
+        let two_limits = 2 * LIMIT as usize;
+        crate::backup::until("the read-ahead", || file.is_resident(0, two_limits));
+        assert!(!file.is_resident(3 << 20, 1));
     }
 }

@@ -77,18 +77,6 @@ impl PartitionLog {
         })
     }
 
-    /// Starts kernel read-ahead of the bytes after a read that has ended at `from`. May wait for the disk.
-    pub fn read_ahead(&self, from: Offset, bytes: usize) {
-        if let Ok(Some(segment)) = self.find(from, Offset::new(i64::MAX))
-            && let Start::At(position) = segment.start
-        {
-            segment.file.will_need(
-                position,
-                segment.size.saturating_sub(position).min(bytes as u64),
-            );
-        }
-    }
-
     /// Whether a read of this size may have to wait for the device.
     #[must_use]
     pub fn needs_device(&self, from: Offset, bytes_max: usize) -> bool {
@@ -99,12 +87,13 @@ impl PartitionLog {
             return true;
         };
         let left = usize::try_from(segment.size.saturating_sub(position)).unwrap_or(usize::MAX);
-        !segment.file.is_resident(position, left.min(bytes_max))
+        let len = left.min(bytes_max);
+        len > 0 && !segment.file.is_resident(position, len)
     }
 }
 
 impl State {
-    fn valid_mark(&self, cursor: &ReadCursor, from: Offset) -> Option<Mark> {
+    pub(super) fn valid_mark(&self, cursor: &ReadCursor, from: Offset) -> Option<Mark> {
         let base = self.segments.get(self.segment_of(from)?)?.base;
         cursor.mark.filter(|mark| {
             mark.next == from && mark.base == base && mark.generations == self.generations()

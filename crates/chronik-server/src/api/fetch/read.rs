@@ -7,6 +7,7 @@ use std::sync::Arc;
 use chronik_io::WaitCause;
 use chronik_types::Instant;
 
+use super::read_ahead;
 use super::visit::Visitor;
 use crate::net::REGION_READ_BYTES;
 use crate::remote::Read;
@@ -89,6 +90,9 @@ pub(super) async fn read(visitor: &mut Visitor<'_>, bytes_max: usize) -> Outcome
         return Outcome::default();
     }
     let (wanted, source) = demand(visitor, &readable, bytes_max);
+    if source >= ReadSource::Old {
+        read_ahead::start(visitor, &readable, bytes_max, source);
+    }
     let turn = visitor.context.node.cold_reads.turn(source).await;
     let reader = Reader {
         visitor,

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::task;
-use chronik_log::{AbortedTransaction, FileRegion, LogRead, ReadCursor, ReadError};
+use chronik_log::{
+    AbortedTransaction, FileRegion, LogRead, ReadCursor, ReadError, UpcomingRead, read_ahead,
+};
 use chronik_protocol::BatchIter;
 use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset};
 use chronik_variants::BrokenVariant;
@@ -165,6 +167,28 @@ impl Partition {
         }
     }
 
+    /// Describes the `bytes` after `from` for [`read_ahead`].
+    pub(crate) fn upcoming(
+        &self,
+        from: Offset,
+        cursor: ReadCursor,
+        bytes: Range<usize>,
+    ) -> UpcomingRead {
+        UpcomingRead {
+            log: Arc::clone(&self.log),
+            from,
+            cursor,
+            bytes,
+        }
+    }
+
+    /// Loads records of any partitions in the background, unless enough such work is running.
+    pub(crate) fn start_read_ahead(&self, reads: Vec<UpcomingRead>) {
+        self.replication
+            .read_threads
+            .hint(move || read_ahead(&reads));
+    }
+
     /// The offset at which a consumer's read ends.
     fn read_end(
         &self,
@@ -223,19 +247,6 @@ impl Partition {
                 throttle.note_write(self.replication.clock.now());
             }
             throttle.spend(records.len());
-            // If the next records are not in the page cache, ask the kernel to read them ahead. An earlier read from
-            // the disk has started the read-ahead, and this hint keeps the read-ahead in front of the consumer.
-            let ahead = 2 * records.len();
-            if let Records::ZeroCopy(region) = records
-                && self.log.needs_device(region.next_offset(), ahead)
-                && !throttle.restricts(ReadSource::Device)
-            {
-                let log = Arc::clone(&self.log);
-                let next = region.next_offset();
-                self.replication
-                    .read_threads
-                    .hint(move || log.read_ahead(next, ahead));
-            }
         }
         let read = match read {
             Err(error) if is_damage(&error) => self.read_past_damage(request, upto).await,
