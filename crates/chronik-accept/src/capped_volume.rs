@@ -40,14 +40,9 @@ impl CappedVolume {
         Self::mount_with(setup, path, &[])
     }
 
-    /// Like [`Self::mount`], for a volume whose reads and writes take 1 ms. Its image is in memory. It allows as many
-    /// dirty pages as a large machine does, so that a broker that does not sync never waits for it.
+    /// Like [`Self::mount`], for a volume whose reads and writes take 1 ms. Its image is in memory.
     pub(crate) fn mount_with_latency(setup: &Setup, path: PathBuf) -> Result<Self, Failure> {
-        Self::mount_with(
-            setup,
-            path,
-            &[("LATENCY_US", "1000"), ("DIRTY_MIB", "3000")],
-        )
+        Self::mount_with(setup, path, &[("LATENCY_US", "1000")])
     }
 
     fn mount_with(

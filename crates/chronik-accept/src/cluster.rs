@@ -101,10 +101,10 @@ impl Cluster {
         let mut volumes = Vec::new();
         for id in NODES.into_iter().filter(|_| disk == Disk::Volumes) {
             let dir = format!("{}{id}", if is_kafka { "n" } else { "node-" });
-            volumes.push(CappedVolume::mount_with_latency(
-                setup,
-                folder.path().join(dir),
-            )?);
+            let volume = CappedVolume::mount_with_latency(setup, folder.path().join(dir))?;
+            // A large machine allows this many dirty pages, so that a broker that does not sync never waits.
+            volume.limit_dirty_bytes(3000 << 20)?;
+            volumes.push(volume);
         }
         let mut nodes = if is_kafka {
             kafka_nodes(setup, addresses, folder.path())?

@@ -623,7 +623,7 @@ fn on_platform(run: &Run, check: fn(&Path, Duration) -> Result<(), String>) -> R
 }
 
 fn measure(run: &Run) -> Result<(), String> {
-    const SCRIPTS: [(&str, &[&str]); 11] = [
+    const SCRIPTS: [(&str, &[&str]); 12] = [
         ("backup", &[]),
         ("container", &["connections=20", "paused=5"]),
         ("groups", &[]),
@@ -635,6 +635,7 @@ fn measure(run: &Run) -> Result<(), String> {
         ("tables", &["backfill"]),
         ("tiering", &[]),
         ("volume", &[]),
+        ("width", &[]),
     ];
     rdkafka::build(&run.log)?;
     let target = crate::process::target();

@@ -54,6 +54,7 @@ const THROUGHPUT: &str = "throughput";
 const CAPPED: &str = "capped";
 const FOLLOWER: &str = "follower";
 const READERS: &str = "readers";
+const VOLUME_READERS: &str = "readers-volume";
 const TLS: &str = "tls";
 
 pub(super) const PARTS: &[Part] = &[
@@ -89,7 +90,7 @@ pub(super) const PARTS: &[Part] = &[
     },
     Part {
         name: CAPPED,
-        about: "sustained writes on a volume with the caps of gp3: 125 MiB/s and 3,000 writes a second",
+        about: "sustained writes on a volume of 1 ms with the caps of gp3: 125 MiB/s and 3,000 writes a second",
         run: |setup, size| run(setup, size, CAPPED),
     },
     Part {
@@ -101,6 +102,11 @@ pub(super) const PARTS: &[Part] = &[
         name: READERS,
         about: "consumers that catch up beside a steady load, and consumers of many partitions",
         run: |setup, size| run(setup, size, READERS),
+    },
+    Part {
+        name: VOLUME_READERS,
+        about: "a backlog from a volume whose reads take 1 ms, beside a steady load",
+        run: |setup, size| run(setup, size, VOLUME_READERS),
     },
     Part {
         name: TLS,
@@ -240,7 +246,8 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     };
     let mut plan = Plan::of(setup, size, part)?;
     let folder = setup.folder(part)?;
-    if part == VOLUMES && !CappedVolume::is_latency_possible() {
+    let has_latency = [VOLUMES, CAPPED, VOLUME_READERS].contains(&part);
+    if has_latency && !CappedVolume::is_latency_possible() {
         outcome.skip(
             setup,
             part,
@@ -251,7 +258,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     if [REPLICATED, VOLUMES, SECURED].contains(&part) {
         return Ok(block_on(replicated::run(setup, &plan, part))?.without_verdicts_if_short(size));
     }
-    let is_capped = [CAPPED, FOLLOWER, SPREAD].contains(&part);
+    let is_capped = [CAPPED, VOLUME_READERS, FOLLOWER, SPREAD].contains(&part);
     if is_capped && !CappedVolume::is_possible() {
         outcome.skip(
             setup,
@@ -261,12 +268,17 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         return Ok(outcome);
     }
     // The volume is declared before the brokers, so that it is unmounted after they have exited.
-    let volume = is_capped.then(|| CappedVolume::mount(setup, folder.path().join("volume")));
+    let mount = if has_latency {
+        CappedVolume::mount_with_latency
+    } else {
+        CappedVolume::mount
+    };
+    let volume = is_capped.then(|| mount(setup, folder.path().join("volume")));
     let volume = volume.transpose()?;
     let dir = volume
         .as_ref()
         .map_or_else(|| folder.path(), CappedVolume::path);
-    if let Some(volume) = volume.as_ref().filter(|_| part != CAPPED) {
+    if let Some(volume) = volume.as_ref().filter(|_| !has_latency) {
         let run = if part == SPREAD {
             spread::run
         } else {
@@ -286,6 +298,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     let loads: &[_] = match part {
         STEADY => &steady::ONE_NODE,
         READERS => &steady::READERS,
+        VOLUME_READERS => &steady::FROM_DISK,
         _ => &[],
     };
     let mut clients = (!loads.is_empty())

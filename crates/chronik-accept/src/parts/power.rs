@@ -29,9 +29,7 @@ const SMALL: [(&str, &str); 2] = [
 /// 4. Appends of a few KiB bypass the journal, so that journal syncs and segment syncs alternate.
 const WRITE_PATH_SETTINGS: [&[(&str, &str)]; 4] = [
     &[],
-    &[
-        ("CHRONIK_CHECKPOINT_MAX_BYTES", "131072"),
-    ],
+    &[("CHRONIK_CHECKPOINT_MAX_BYTES", "131072")],
     &[("CHRONIK_JOURNAL_BYPASS_BYTES", "1")],
     &[("CHRONIK_JOURNAL_BYPASS_BYTES", "4096")],
 ];

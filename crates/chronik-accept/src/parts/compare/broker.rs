@@ -34,8 +34,11 @@ const KAFKA_OVERRIDES: [&str; 3] = [
     "group.initial.rebalance.delay.ms=500",
 ];
 
-/// The settings that differ from Chronik's defaults. The initial rebalance delay is the same as in `KAFKA_OVERRIDES`.
-const CHRONIK_OVERRIDES: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "500")];
+/// The settings that differ from Chronik's defaults. They match the last two of `KAFKA_OVERRIDES`.
+const CHRONIK_OVERRIDES: [(&str, &str); 2] = [
+    ("chronik.trash.ms", "0"),
+    ("group.initial.rebalance.delay.ms", "500"),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {

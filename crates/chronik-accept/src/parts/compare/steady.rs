@@ -182,7 +182,23 @@ pub(super) const THREE_NODES: [Row; 3] = [
     },
 ];
 
-pub(super) const READERS: [Row; 9] = [
+pub(super) const FROM_DISK: [Row; 2] = [
+    Row {
+        name: "drain-disk",
+        title: "a backlog drains from the disk beside 10 MB/s",
+        is_from_disk: true,
+        ..DRAIN
+    },
+    Row {
+        name: "drain-disk-kcat",
+        title: "librdkafka drains a backlog from the disk beside 10 MB/s",
+        load: "rate=1000 bytes=10000 replays=1 kcat=1 seconds=60",
+        is_from_disk: true,
+        ..DRAIN
+    },
+];
+
+pub(super) const READERS: [Row; 10] = [
     NARROW,
     WIDE,
     Row {
@@ -194,12 +210,8 @@ pub(super) const READERS: [Row; 9] = [
         ..NARROW
     },
     DRAIN,
-    Row {
-        name: "drain-disk",
-        title: "a backlog drains from the disk beside 10 MB/s",
-        is_from_disk: true,
-        ..DRAIN
-    },
+    FROM_DISK[0],
+    FROM_DISK[1],
     REPLAY,
     Row {
         name: "replay-kcat",

@@ -11,8 +11,7 @@ const ROUND_RECORDS: u64 = 1_000_000;
 /// factor [`SPREAD_MAX`].
 const AGREEING_ROUNDS: usize = 3;
 const SPREAD_MAX: f64 = 1.1;
-/// The time between two checks of the journal's size. It is longer than the time for which a node must be idle before
-/// it grows its journal.
+/// The time between two checks of the journal's size. It is longer than a node takes to prepare a journal file.
 const QUIET: Duration = Duration::from_secs(2);
 
 impl Session<'_> {
