@@ -8,6 +8,7 @@
 //! - [`mark`]: how far the journal is known to be synced.
 //! - [`queue`]: collects operations while the previous group commit is being synced.
 //! - [`backlog`]: how much a follower that catches up may have queued.
+//! - `disk_load`: whether the disk is busy.
 //! - `renames`: the durable deletions whose files are still to be renamed.
 //! - [`scan`]: reads the journal after a crash.
 //!
@@ -17,6 +18,7 @@
 //! layout. Out of scope: the task that writes the journal, which is in `manager/journal_writer.rs`.
 
 pub(crate) mod backlog;
+mod disk_load;
 pub(crate) mod file;
 pub(crate) mod files;
 pub(crate) mod frame;
@@ -29,11 +31,15 @@ pub(crate) mod scan;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_io::fs::Disk;
+use chronik_io::sync::Mutex;
+use chronik_types::Instant;
 
 use crate::config::LogManagerOptions;
 use backlog::Backlog;
+use disk_load::DiskLoad;
 use files::Files;
 use queue::Queue;
 use renames::Renames;
@@ -45,6 +51,7 @@ pub(crate) struct Journal<L> {
     pub(crate) files: Files,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) renames: Renames,
+    disk_load: Mutex<DiskLoad>,
 }
 
 impl<L> Journal<L> {
@@ -54,7 +61,22 @@ impl<L> Journal<L> {
             files: Files::new(Arc::clone(disk), dir, options.clone()),
             backlog: Arc::new(Backlog::new(options.pending_bytes_max)),
             renames: Renames::default(),
+            disk_load: Mutex::default(),
         }
+    }
+
+    /// Records the duration of a commit that has just ended.
+    pub(crate) fn on_commit(&self, now: Instant, took: Duration) {
+        let is_slow = self.disk_load.lock().on_commit(now, took);
+        if is_slow {
+            self.backlog.on_slow_commit();
+        }
+    }
+
+    /// Whether other work should give way to the commits.
+    pub(crate) fn is_disk_busy(&self, now: Instant) -> bool {
+        let has_pending = self.queue.pending_bytes() > 0;
+        self.disk_load.lock().is_busy(now, has_pending)
     }
 
     /// Waits until everything queued before the call is durable and applied.

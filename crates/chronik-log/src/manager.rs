@@ -458,7 +458,8 @@ impl LogManager {
             housekeeper,
             remover,
             cleaner,
-            .. } = &*self.tasks;
+            ..
+        } = &*self.tasks;
         let tasks = [writer, housekeeper, remover, cleaner].map(|task| task.lock().take());
         tasks.iter().flatten().for_each(JoinHandle::abort);
         for task in tasks.into_iter().flatten() {

@@ -150,10 +150,3 @@ impl Counters {
         }
     }
 }
-
-/// Whether commits took more than 10 ms on average between two samples. Each sample has the number of commits and their
-/// total time. On an SSD or a cloud volume, a commit takes that long only if it waits behind other requests.
-pub(crate) fn are_commits_slow(before: (u64, Duration), after: (u64, Duration)) -> bool {
-    let count = u32::try_from(after.0.saturating_sub(before.0)).unwrap_or(u32::MAX);
-    after.1.saturating_sub(before.1).checked_div(count) > Some(Duration::from_millis(10))
-}

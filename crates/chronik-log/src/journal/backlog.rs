@@ -15,9 +15,7 @@ use tokio::sync::Notify;
 
 const LIMIT_MIN: u64 = 512 << 10;
 const LIMIT_MAX: u64 = 16 << 20;
-/// A commit is prompt if it takes at most this much longer than the fastest one, or at most twice as long.
-const DELAY_MAX: Duration = Duration::from_millis(20);
-/// After this long without a backlog, the disk is measured again.
+/// After this long without a backlog, the limit starts low again.
 const FORGET: Duration = Duration::from_secs(10);
 
 /// The unsynced backlog of a node.
@@ -50,9 +48,8 @@ impl Backlog {
         }
     }
 
-    /// Records the duration of a journal commit.
-    pub(crate) fn on_commit(&self, took: Duration) {
-        self.limit.lock().on_commit(took);
+    pub(super) fn on_slow_commit(&self) {
+        self.limit.lock().on_slow_commit();
     }
 
     /// Waits until `bytes` may be appended. `pending_bytes` returns the unsynced bytes of all appends.
@@ -94,7 +91,6 @@ struct Limit {
     bytes: u64,
     bytes_max: u64,
     unsynced: u64,
-    fastest_commit: Duration,
     last_synced: Instant,
 }
 
@@ -104,7 +100,6 @@ impl Limit {
             bytes: LIMIT_MIN,
             bytes_max: bytes_max.clamp(LIMIT_MIN, LIMIT_MAX),
             unsynced: 0,
-            fastest_commit: Duration::MAX,
             last_synced: Instant::default(),
         }
     }
@@ -123,11 +118,8 @@ impl Limit {
         fits
     }
 
-    fn on_commit(&mut self, took: Duration) {
-        self.fastest_commit = self.fastest_commit.min(took);
-        if took > self.fastest_commit + self.fastest_commit.max(DELAY_MAX) {
-            self.bytes = (self.bytes / 2).max(LIMIT_MIN);
-        }
+    fn on_slow_commit(&mut self) {
+        self.bytes = (self.bytes / 2).max(LIMIT_MIN);
     }
 
     fn on_synced(&mut self, now: Instant, bytes: u64) {
@@ -148,6 +140,7 @@ mod tests {
     fn rounds(latency_ms: u64, mib_per_second: u64, other_bytes: u64) -> Vec<(u64, Duration)> {
         let mut limit = Limit::new(u64::MAX);
         let mut now = Instant::default();
+        let mut load = crate::journal::disk_load::DiskLoad::default();
         let round = || {
             let mut bytes = 0;
             while limit.admit(now, PART, other_bytes + bytes) {
@@ -157,7 +150,9 @@ mod tests {
                 latency_ms + (other_bytes + bytes) * 1000 / (mib_per_second << 20),
             );
             now = now + took;
-            limit.on_commit(took);
+            if load.on_commit(now, took) {
+                limit.on_slow_commit();
+            }
             limit.on_synced(now, bytes);
             (bytes, took)
         };
@@ -172,12 +167,12 @@ mod tests {
         assert!(
             rounds(3, 40, 0)
                 .iter()
-                .all(|(_, took)| *took < Duration::from_millis(45))
+                .all(|(_, took)| *took < Duration::from_millis(30))
         );
         assert!(
             rounds(1, 1000, 0)
                 .iter()
-                .all(|(bytes, _)| *bytes == LIMIT_MAX)
+                .all(|(bytes, _)| *bytes >= 5 << 20)
         );
         assert!(
             rounds(60, 125, 0)

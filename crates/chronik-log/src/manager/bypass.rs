@@ -70,11 +70,8 @@ impl Bypass {
         chooser: &Chooser,
         is_known: impl Fn(&Arc<PartitionLog>) -> bool,
     ) {
-        let threshold = |entry: &Entry| {
-            chooser
-                .bypass_bytes_of(entry.backlog.is_some())
-                .unwrap_or(u64::MAX)
-        };
+        let thresholds = |entry: &Entry| chooser.thresholds(entry.backlog.is_some());
+        let to_park = |entry: &Entry| thresholds(entry).map_or(u64::MAX, |bytes| bytes.to_park);
         let now = shared.env.clock.now();
         let is_running = self
             .checkpoint
@@ -89,7 +86,7 @@ impl Bypass {
             });
             return;
         }
-        self.park_large(held, threshold, is_known);
+        self.park_large(held, to_park, is_known);
         if is_running {
             return;
         }
@@ -103,10 +100,10 @@ impl Bypass {
             return;
         }
         self.logs.retain(|_, parked| {
-            // A log keeps bypassing the journal as long as its parked appends add up to at least half the size
-            // threshold. This hysteresis keeps a steady load from alternating between the journal and the bypass.
-            let stays = parked.appends[0].operation > parked.tried
-                && bytes_of(&parked.appends) >= threshold(&parked.appends[0]) / 2;
+            let first = &parked.appends[0];
+            let stays = first.operation > parked.tried
+                && thresholds(first)
+                    .is_some_and(|bytes| bytes_of(&parked.appends) >= bytes.to_sync);
             if !stays {
                 held.extend(parked.appends.drain(..));
             }

@@ -1,9 +1,9 @@
 //! Chooses how appends become durable: through the journal, or by a sync of their segments. No I/O.
 //!
 //! ```text
-//! journal ─ saturated by large commits ─► segments, on trial ─ a tenth faster ─► segments
-//!    ▲◄─ not faster: pause before the next trial ─┘                                 │
-//!    ▲◄─ no faster than the journal was, no longer saturated, or after ten minutes ─┘
+//! journal ─ saturated by large commits ─► segments, on trial ─ at least as fast ► segments
+//!    ▲◄─ slower: pause before the next trial ─────┘                                 │
+//!    ▲◄─ slower than the journal was, or no longer saturated, or after a minute ────┘
 //! ```
 //!
 //! The journal needs one sync for all logs, but each byte is written twice: to the journal and to its segment. The
@@ -29,7 +29,7 @@ pub(super) use self::overlap::{IN_FLIGHT_MAX, PENDING_BYTES_MAX};
 /// The minimum duration of a measurement period, and its minimum number of commits.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_COMMITS_MIN: u64 = 3;
-/// A period with a gap this long between commits does not measure the journal's full throughput.
+/// A gap this long between commits starts a new period, because the old one would not measure the full throughput.
 const GAP: Duration = Duration::from_millis(100);
 /// Each new measurement period multiplies the weight of the earlier periods by this factor.
 const DECAY: f64 = 0.875;
@@ -39,11 +39,12 @@ const DECAY: f64 = 0.875;
 /// append whose size is the default threshold divided by this number. For that append, the overhead is about half the
 /// cost of writing a second copy to the journal.
 const LOWERING: u64 = 16;
-/// The size threshold is divided by this number for the backlog of a follower that is catching up.
+/// The size threshold is divided by this number for the backlog of a follower that is catching up. No client waits
+/// for a backlog, so it is better written once than written soon.
 const BACKLOG_LOWERING: u64 = 4;
 /// The throughput that a trial of `CommitPath::Segments` must reach, as a multiple of the journal's throughput. The
 /// first value applies after the first measurement period, and the second value after the second period.
-const TRIAL: [f64; 2] = [0.8, 1.1];
+const TRIAL: [f64; 2] = [0.8, 1.0];
 /// The pauses after consecutive failed trials, in seconds.
 const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
 /// After this long without saturation, the measurements are discarded and the next load counts as new. A measurement
@@ -51,10 +52,10 @@ const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
 const FORGET: Duration = Duration::from_secs(3);
 /// The longest time for which `CommitPath::Segments` stays chosen. The journal is then measured again, because other
 /// work may have slowed the journal during its last measurement.
-const SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(600);
-/// With `CommitPath::Segments`, a sync waits to collect more appends. The wait ends after `WAIT_MAX`, or earlier if no
-/// append has arrived for `QUIET`. Waiting helps because each sync costs several writes per file, and a cloud volume
-/// allows only a few thousand writes a second.
+const SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(60);
+/// With `CommitPath::Segments`, a sync waits for as many bytes as the clients had in flight before. The wait ends after
+/// `WAIT_MAX`, or earlier if no append has arrived for `QUIET`. Waiting helps because each sync costs a write per file,
+/// and another for each file that grows meanwhile, while a cloud volume allows only a few thousand writes a second.
 const WAIT_MAX: Duration = Duration::from_millis(25);
 const QUIET: Duration = Duration::from_millis(6);
 /// Parked appends wait at most this long for a running checkpoint. If they returned to the journal at once, their
@@ -80,6 +81,16 @@ pub(super) struct Commit {
     pub(super) pending_bytes: u64,
 }
 
+/// The pending bytes of one log from which its appends bypass the journal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Thresholds {
+    /// From this size they wait for the next sync of segments.
+    pub(super) to_park: u64,
+    /// Below this size they return to the journal when that sync begins. It is half of the size that pays off, so that
+    /// a steady load does not alternate.
+    pub(super) to_sync: u64,
+}
+
 /// The appends that wait for the next sync of segments.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiting {
@@ -103,7 +114,6 @@ struct Period {
     commits: u64,
     /// The pending bytes multiplied by their waiting time, in byte-seconds.
     waiting: f64,
-    has_gap: bool,
 }
 
 /// A moving average of the bytes made durable per second.
@@ -149,6 +159,8 @@ pub(super) struct Chooser {
     bypass_bytes: Option<u64>,
     pub(super) gather: Gather,
     pub(super) overlap: Overlap,
+    /// The bytes that were pending when the last two commits of the chosen path ended.
+    under_way: [u64; 2],
     last_end: Option<Instant>,
     period: Period,
     load: Option<Load>,
@@ -160,6 +172,7 @@ impl Chooser {
             bypass_bytes,
             gather: Gather::default(),
             overlap: Overlap::default(),
+            under_way: [0; 2],
             last_end: None,
             period: Period::default(),
             load: None,
@@ -179,22 +192,19 @@ impl Chooser {
         }
     }
 
-    /// The current size threshold. A log's appends bypass the journal if the log has at least this many pending bytes.
-    pub(super) fn bypass_bytes(&self) -> Option<u64> {
-        match self.commit_path() {
-            CommitPath::Journal => self.bypass_bytes,
-            CommitPath::Segments => self.bytes_min(),
-        }
-    }
-
-    /// Like [`Self::bypass_bytes`], but lower for a follower's backlog. No client waits for a backlog, so it is better
-    /// written once than written soon.
-    pub(super) fn bypass_bytes_of(&self, is_backlog: bool) -> Option<u64> {
-        let for_backlog = self
-            .bypass_bytes
-            .filter(|_| is_backlog)
-            .map(|bytes| bytes.div_ceil(BACKLOG_LOWERING));
-        self.bypass_bytes().into_iter().chain(for_backlog).min()
+    /// The bytes that a log needs to bypass the journal, or `None` if nothing does.
+    pub(super) fn thresholds(&self, is_backlog: bool) -> Option<Thresholds> {
+        let bytes = self.bypass_bytes?;
+        let (to_park, to_sync) = match (self.commit_path(), is_backlog) {
+            // The sync waits for further appends, so a log is parked before it has enough.
+            (CommitPath::Segments, _) => (4 * LOWERING, 2 * LOWERING),
+            (CommitPath::Journal, true) => (BACKLOG_LOWERING, 2 * BACKLOG_LOWERING),
+            (CommitPath::Journal, false) => (1, 2),
+        };
+        Some(Thresholds {
+            to_park: bytes.div_ceil(to_park),
+            to_sync: bytes / to_sync,
+        })
     }
 
     /// If a sync of segments should wait, returns the time at which to check again.
@@ -202,9 +212,11 @@ impl Chooser {
         let bytes = self
             .bypass_bytes
             .filter(|_| self.commit_path() == CommitPath::Segments)?;
+        // Batches differ in size, so a client's next requests may have fewer bytes than its last ones.
+        let expected = self.under_way[0].max(self.under_way[1]) / 8 * 7;
         let due = if parked.is_blocked {
             (parked.since + WAIT_WITH_CHECKPOINT_MAX).min(now + QUIET)
-        } else if parked.bytes >= parked.logs.saturating_mul(bytes / 4) {
+        } else if parked.bytes >= parked.logs.saturating_mul(bytes / 4).min(expected) {
             now
         } else {
             (parked.since + WAIT_MAX).min(parked.last + QUIET)
@@ -212,51 +224,57 @@ impl Chooser {
         (due > now).then_some(due)
     }
 
-    /// The lowest value that [`Self::bypass_bytes`] can return.
+    /// The bytes that a log needs in a commit for a sync of its segment to pay off on a saturated device.
     pub(super) fn bytes_min(&self) -> Option<u64> {
         self.bypass_bytes.map(|bytes| bytes.div_ceil(LOWERING))
     }
 
     pub(super) fn on_committed(&mut self, now: Instant, commit: Commit) {
-        let is_chosen = commit.commit_path == self.commit_path();
-        let last_end = self.last_end.replace(now);
+        let commit_path = self.commit_path();
+        let is_chosen = commit.commit_path == commit_path;
+        if is_chosen {
+            self.under_way = [self.under_way[1], commit.pending_bytes];
+        }
+        let last_end = self.last_end.replace(now).unwrap_or(now);
+        if commit.began >= last_end + GAP {
+            // The load has paused, and the next one is measured from its beginning.
+            self.period = Period::default();
+        }
+        self.load.take_if(|load| now >= load.last_seen + FORGET);
         let period = &mut self.period;
         let Some(began) = period.began else {
             // Start the measurement period after this commit, and do not count the commit. The first sync of segments
             // would distort the result, because it also writes the data that earlier appends have left in the page
             // cache.
-            let is_overdue = self.load.is_some_and(|load| now >= load.last_seen + FORGET);
-            period.began = (is_chosen || is_overdue).then_some(now);
+            period.began = is_chosen.then_some(now);
             return;
         };
-        period.has_gap |= last_end.is_some_and(|end| commit.began >= end + GAP);
-        period.bytes += commit.bytes ;
-        period.large_bytes += commit.large_bytes ;
+        period.bytes += commit.bytes;
+        period.large_bytes += commit.large_bytes;
         if is_chosen {
             period.commits += 1;
             period.waiting +=
                 commit.pending_bytes as f64 * now.since(commit.began.max(began)).as_secs_f64();
         }
         let time = now.since(began);
-        let is_measured = period.commits >= PERIOD_COMMITS_MIN || time >= FORGET;
-        if time >= PERIOD && is_measured {
+        if time >= PERIOD && period.commits >= PERIOD_COMMITS_MIN {
             let period = std::mem::take(period);
-            let commit_path = self.commit_path();
             self.choose_path(now, period, time);
             self.period.began = (commit_path == self.commit_path()).then_some(now);
         }
     }
 
-    /// Chooses the path at the end of a measurement period. The device counts as saturated if the average pending bytes
-    /// reach the threshold for bypassing the journal.
+    /// Chooses the path at the end of a measurement period. The device counts as saturated if the average bytes in
+    /// commits reach the threshold for bypassing the journal, or half of it once the segments are chosen.
     fn choose_path(&mut self, now: Instant, period: Period, time: Duration) {
-        let is_full = |bytes: u64| period.waiting >= bytes as f64 * time.as_secs_f64();
+        let share = match self.commit_path() {
+            CommitPath::Journal => 1.0,
+            CommitPath::Segments => 0.5,
+        };
+        let is_full = |bytes: u64| period.waiting >= share * bytes as f64 * time.as_secs_f64();
         let is_saturated = time < FORGET
-            && !(period.has_gap && self.commit_path() == CommitPath::Journal)
             && self.bypass_bytes.is_some_and(is_full)
             && period.large_bytes >= period.bytes / 2;
-        self.load
-            .take_if(|load| !is_saturated && now >= load.last_seen + FORGET);
         if !is_saturated && self.commit_path() == CommitPath::Journal {
             return;
         }
@@ -274,7 +292,7 @@ impl Chooser {
             load.journal.add(period.bytes, time);
             load.segments_phase = (now >= load.next_trial).then_some(SegmentsPhase {
                 until: now + SEGMENTS_PHASE_MAX,
-periods: 0,
+                periods: 0,
                 rate: Rate::default(),
             });
             return;
@@ -369,7 +387,7 @@ mod tests {
     fn segments_are_chosen_while_they_are_faster() {
         let mut model = Model::new();
         assert!(model.run(CAPPED, 10) >= 95);
-        assert_eq!(model.0.bypass_bytes(), Some(32 << 10));
+        assert_eq!(model.0.thresholds(false).unwrap().to_park, 8 << 10);
         assert!(model.run(CAPPED, 3600) >= 99);
         assert!(
             model.run(
@@ -380,12 +398,12 @@ mod tests {
                 60
             ) <= 8
         );
-        assert_eq!(model.0.bypass_bytes(), Some(BYPASS));
+        assert_eq!(model.0.thresholds(false).unwrap().to_park, BYPASS);
     }
 
     #[test]
     fn a_slower_path_is_tried_rarely_and_briefly() {
-        for segments in [18, 62] {
+        for segments in [18, 55] {
             let mut model = Model::new();
             let device = Device { segments, ..CAPPED };
             assert!(model.run(device, 30) <= 8);
@@ -467,7 +485,7 @@ mod tests {
             },
             1,
         );
-        assert_eq!(model.run(few_in_flight, 590), 100);
+        assert_eq!(model.run(few_in_flight, 55), 100);
         model.run(few_in_flight, 20);
         assert!(model.run(few_in_flight, 100) <= 2);
     }
@@ -528,5 +546,40 @@ mod tests {
             ),
             None
         );
+    }
+
+    #[test]
+    fn a_sync_of_segments_begins_once_the_bytes_that_clients_had_in_flight_are_back() {
+        let mut model = Model::new();
+        let pending_bytes = 1 << 20;
+        model.run(
+            Device {
+                pending_bytes,
+                ..CAPPED
+            },
+            1,
+        );
+        let now = model.1;
+        let waits = |bytes| {
+            let parked = Waiting {
+                logs: 16,
+                bytes,
+                since: now,
+                last: now,
+                is_blocked: false,
+            };
+            model.0.delay_sync(now, parked).is_some()
+        };
+        assert!(waits(pending_bytes * 4 / 5));
+        assert!(!waits(pending_bytes - 4096));
+    }
+
+    #[test]
+    fn a_load_is_measured_from_its_own_beginning() {
+        let mut model = Model::new();
+        model.commit(CAPPED, COMMIT);
+        model.commit(CAPPED, COMMIT);
+        model.1 = model.1 + Duration::from_secs(2);
+        assert!(model.run(CAPPED, 1) >= 70);
     }
 }

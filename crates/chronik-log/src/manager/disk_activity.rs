@@ -22,18 +22,14 @@ pub struct DiskActivity {
     pub appends_without_space: u64,
 }
 
-impl DiskActivity {
-    /// Whether the commits since `before` were so slow that background work should back off.
-    #[must_use]
-    pub fn has_slow_commits_since(&self, before: &Self) -> bool {
-        crate::stats::are_commits_slow(
-            (before.commits, before.commit_time),
-            (self.commits, self.commit_time),
-        )
-    }
-}
-
 impl LogManager {
+    /// Whether commits wait behind other requests, so that work which can wait should give way.
+    #[must_use]
+    pub fn is_disk_busy(&self) -> bool {
+        let shared = &*self.shared;
+        shared.journal.is_disk_busy(shared.env.clock.now())
+    }
+
     /// See [`DiskActivity`].
     #[must_use]
     pub fn disk_activity(&self) -> DiskActivity {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chronik_io::fs::sim::Fault;
-use chronik_log::{DurableListener, LogConfig, Loss, PartitionLog};
+use chronik_log::{DurableListener, LogConfig, LogManagerOptions, Loss, PartitionLog};
 use chronik_types::{Durability, Offset};
 
 use crate::support::*;
@@ -374,4 +374,38 @@ async fn a_flush_waits_for_a_commit_that_starts_behind_one_in_flight() {
         .get(log.key().topic_id, log.key().partition)
         .unwrap();
     assert_eq!(log.offsets().log_start, Offset::new(10));
+}
+
+/// Release 0.7.0 let the journal grow beyond `journal_files_max` for bursts, and deferred its checkpoints.
+#[tokio::test(start_paused = true)]
+async fn a_grown_journal_is_replayed_without_a_copy_and_then_shrinks() {
+    let world = SimWorld::new();
+    let grown = LogManagerOptions {
+        journal_files_max: 16,
+        ..options()
+    };
+    let (manager, _) = world.open_with(grown).await;
+    let log = manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
+    let log = log.unwrap();
+    for _ in 0..120 {
+        let end = write(&log, 1, &[7; 20_000]).last_offset.next();
+        log.durable(end).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let before = manager.stats();
+    assert!(before.journal_files_live > 8, "{before:?}");
+    let written = read_all(&log);
+    manager.abort().await;
+    world.disk.crash_losing_unsynced();
+
+    let regular = LogManagerOptions {
+        checkpoint_bytes: 128 << 10,
+        ..options()
+    };
+    let regular_bytes = 4 * regular.journal_file_bytes;
+    let (manager, report) = world.open_with(regular).await;
+    assert_eq!(report.appends_redone, 120);
+    assert!(read_all(&manager.all()[0]) == written);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(manager.stats().journal_files_bytes <= regular_bytes);
 }

@@ -462,7 +462,7 @@ fn broker(
     let cold_reads = ColdReadThrottle::new(
         env.clock.clone(),
         config.old_reads_bytes_per_second,
-        move || logs.disk_activity(),
+        move || logs.is_disk_busy(),
     );
     let derived = Derived {
         budgets: &budgets.clients,

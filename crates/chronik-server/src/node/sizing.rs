@@ -106,5 +106,5 @@ mod tests {
             small.pending_bytes_max,
         ];
         assert_eq!(sizes, [2 * MIB, 2 * MIB, 8 * MIB]);
-        }
+    }
 }

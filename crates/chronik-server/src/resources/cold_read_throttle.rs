@@ -1,7 +1,7 @@
 //! Decides when a cold read, which is a read of old records, has to wait (decision 0009). By default there is no rate
 //! limit.
 //!
-//! While commits are slow during reads from the device, only two such reads run at a time; the others wait for a turn.
+//! While the disk is busy during reads from the device, only two such reads run at a time; the others wait for a turn.
 //! A commit then waits behind two reads instead of all of them. The device stays busy, so readers still get all the
 //! bandwidth that writers do not use. Reads from the page cache never take turns. If the operator has set a rate, it
 //! applies to all cold reads while producers are writing.
@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use chronik_io::Clock;
 use chronik_io::sync::Mutex;
-use chronik_log::DiskActivity;
 use chronik_types::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -25,8 +24,6 @@ const TURNS: usize = 2;
 pub(crate) const TURN: Duration = Duration::from_millis(20);
 /// A read that hangs loses its turn after this long.
 const TURN_MAX: Duration = Duration::from_millis(250);
-/// If two reads from the device are further apart than this, slow commits between them are not attributed to reads.
-const SAMPLE_MAX: Duration = Duration::from_secs(2);
 /// How long the concurrency of reads stays limited after the last slow commit. Fast commits do not lift the limit at
 /// once, because the limit itself may be the reason why they are fast.
 const CONGESTED_FOR: Duration = Duration::from_secs(30);
@@ -50,19 +47,12 @@ pub(crate) enum ReadSource {
 /// The concurrency limit and the rate limit that all cold reads share.
 pub(crate) struct ColdReadThrottle {
     clock: Clock,
-    disk_activity: Box<dyn Fn() -> DiskActivity + Send + Sync>,
+    is_disk_busy: Box<dyn Fn() -> bool + Send + Sync>,
     turns: Semaphore,
-    congestion: Mutex<Congestion>,
+    congested_until: Mutex<Instant>,
     pace: Pace,
     /// When a producer last wrote.
     written: AtomicU64,
-}
-
-#[derive(Default)]
-struct Congestion {
-    /// The time and the disk activity at the last read from the device.
-    sample: Option<(Instant, DiskActivity)>,
-    until: Instant,
 }
 
 /// Permission to read. It holds a permit only if reads have to take turns.
@@ -94,15 +84,15 @@ impl ColdReadThrottle {
     pub(crate) fn new(
         clock: Clock,
         rate: Option<u64>,
-        disk_activity: impl Fn() -> DiskActivity + Send + Sync + 'static,
+        is_disk_busy: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         let pace = Pace::default();
         pace.set_rate(rate.filter(|rate| *rate > 0));
         Self {
             clock,
-            disk_activity: Box::new(disk_activity),
+            is_disk_busy: Box::new(is_disk_busy),
             turns: Semaphore::new(TURNS),
-            congestion: Mutex::default(),
+            congested_until: Mutex::default(),
             pace,
             written: AtomicU64::new(0),
         }
@@ -160,41 +150,32 @@ impl ColdReadThrottle {
     }
 
     fn is_congested(&self) -> bool {
-        let mut congestion = self.congestion.lock();
         let now = self.clock.now();
-        let activity = (self.disk_activity)();
-        if let Some((at, before)) = congestion.sample.replace((now, activity))
-            && now.since(at) < SAMPLE_MAX
-            && activity.has_slow_commits_since(&before)
-        {
-            congestion.until = now + CONGESTED_FOR;
+        let is_busy = (self.is_disk_busy)();
+        let mut until = self.congested_until.lock();
+        if is_busy {
+            *until = now + CONGESTED_FOR;
         }
-        now < congestion.until
+        now < *until
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::sync::atomic::AtomicBool;
 
     use futures_util::future::join_all;
     use tokio::time::sleep;
 
     use super::*;
 
-    /// Returns a throttle, and a function that records a commit of the given milliseconds.
-    fn throttle(rate: Option<u64>) -> (ColdReadThrottle, impl Fn(u64)) {
-        let activity = Arc::new(Mutex::new(DiskActivity::default()));
-        let shared = Arc::clone(&activity);
-        let commit = move |millis| {
-            let mut activity = activity.lock();
-            activity.commits += 1;
-            activity.commit_time += Duration::from_millis(millis);
-        };
-        (
-            ColdReadThrottle::new(Clock::real(), rate, move || *shared.lock()),
-            commit,
-        )
+    /// Returns a throttle, and a flag that makes the disk busy for the next read.
+    fn throttle(rate: Option<u64>) -> (ColdReadThrottle, Arc<AtomicBool>) {
+        let is_busy = Arc::new(AtomicBool::new(false));
+        let shared = Arc::clone(&is_busy);
+        let take = move || shared.swap(false, Ordering::Relaxed);
+        (ColdReadThrottle::new(Clock::real(), rate, take), is_busy)
     }
 
     /// Runs six concurrent readers, and returns the elapsed milliseconds. Each reader does one read that lasts
@@ -214,13 +195,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_device_reads_take_turns_and_only_after_a_concurrent_slow_commit() {
-        let (throttle, commit) = throttle(None);
+    async fn only_device_reads_take_turns_and_only_for_a_while_after_the_disk_was_busy() {
+        let (throttle, is_busy) = throttle(None);
         assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
-        throttle.note_write(throttle.clock.now());
-        commit(2);
-        assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
-        commit(50);
+        is_busy.store(true, Ordering::Relaxed);
         assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 30);
         assert_eq!(six_reads(&throttle, ReadSource::Old, 10).await, 10);
         assert_eq!(
@@ -228,7 +206,6 @@ mod tests {
             60_500,
             "reads hang"
         );
-        commit(50);
         assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
     }
 

@@ -289,9 +289,10 @@ impl Writer {
         shared
             .stats
             .set_commit_began(self.in_flight.front().map(|commit| commit.write.began));
-        let took = shared.env.clock.now().since(write.began);
+        let now = shared.env.clock.now();
+        let took = now.since(write.began);
         shared.stats.count_commit(write.bytes, write.records, took);
-        shared.journal.backlog.on_commit(took);
+        shared.journal.on_commit(now, took);
         shared.housekeeper.note_journaled(write.bytes);
         let files = &shared.journal.files;
         let begins_use = files.note_use(self.position.at, self.position.file.bytes);
