@@ -20,7 +20,8 @@ from itertools import count
 from pathlib import Path
 from statistics import median
 
-from harness import CHRONIK, KAFKA, TARGET, chronik, cpu_seconds, create, kafka, pick, run, spread, wait_healthy
+from confluent_kafka.admin import AdminClient
+from harness import CHRONIK, KAFKA, TARGET, chronik, cpu_seconds, create, kafka, pick, spread, wait_healthy
 
 ROUNDS, BYTES, PARTITIONS = pick(3, 1), pick(100_000_000, 200_000), 8
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
@@ -88,9 +89,10 @@ def fill(address: str, line: str, given: Input, pid: int | None = None) -> tuple
     return topic, cost
 
 
-def produce(binary: str, address: str, line: str, given: Input, pid: int | None = None) -> Cost:
+def produce(address: str, line: str, given: Input, pid: int | None = None) -> Cost:
     topic, cost = fill(address, line, given, pid)
-    run(binary, address, f"topic delete {topic} --yes")
+    admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
+    admin.delete_topics([topic])[topic].result()
     return cost
 
 
@@ -102,7 +104,7 @@ def commands(binary: str, _folder: str, _pid: int, inputs: list[Input]) -> None:
     for given in inputs:
         for codec in CODECS:
             ours, theirs = f"{binary} produce -z {codec}", kcat_produce(codec)
-            both = (partial(produce, binary, CHRONIK, line, given) for line in (ours, theirs))
+            both = (partial(produce, CHRONIK, line, given) for line in (ours, theirs))
             compare(f"{given.name}, produce, {codec}, to kcat", next(both), next(both))
             topic, _ = fill(CHRONIK, theirs, given)
             reads = [("", "", given.records)]
@@ -120,14 +122,14 @@ def commands(binary: str, _folder: str, _pid: int, inputs: list[Input]) -> None:
                 )
 
 
-def codecs(binary: str, folder: str, pid: int, inputs: list[Input]) -> None:
+def codecs(_binary: str, folder: str, pid: int, inputs: list[Input]) -> None:
     with kafka(folder) as kafka_pid:
         for given in inputs:
             for codec in CODECS:
                 compare(
                     f"{given.name}, a node takes {codec}, to Kafka",
-                    partial(produce, binary, CHRONIK, kcat_produce(codec), given, pid),
-                    partial(produce, binary, KAFKA, kcat_produce(codec), given, kafka_pid),
+                    partial(produce, CHRONIK, kcat_produce(codec), given, pid),
+                    partial(produce, KAFKA, kcat_produce(codec), given, kafka_pid),
                     warm_ups=pick(2, 0),
                 )
 

@@ -98,9 +98,15 @@ fn for_people(text: &str, terminal: Option<Terminal>) -> String {
 
 /// Serialises a value as one line of JSON, including the line feed.
 pub(crate) fn json_line(value: &impl serde::Serialize) -> Result<String, Failure> {
-    let text = serde_json::to_string(value)
+    let mut text = serde_json::to_string(value)
         .map_err(|error| Failure::new(ExitCode::Failure, format!("cannot write JSON: {error}")))?;
-    Ok(escape(&text, &['\n', '\t']).into_owned() + "\n")
+    // Below a space, JSON leaves only white space unescaped. Every other unsafe character begins with one of these
+    // bytes.
+    let mut candidates = memchr::memchr3_iter(0x7f, 0xc2, 0xe2, text.as_bytes());
+    if text.contains('\r') || candidates.any(|at| text[at..].starts_with(is_unsafe)) {
+        text = escape(&text, &['\n', '\t']).into_owned();
+    }
+    Ok(text + "\n")
 }
 
 #[derive(clap::Args)]
@@ -200,13 +206,15 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     escape(text, &[])
 }
 
-/// Escapes control characters and bidirectional overrides, except those in `allowed`. It uses JSON's escape syntax, so
-/// that escaping a JSON text does not change its meaning.
+/// Whether a character is a control character or a bidirectional override.
+fn is_unsafe(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes the unsafe characters, except those in `allowed`. It uses JSON's escape syntax, so that escaping a JSON text
+/// does not change its meaning.
 fn escape<'a>(text: &'a str, allowed: &[char]) -> Cow<'a, str> {
-    let is_unsafe = |c: char| {
-        (c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'))
-            && !allowed.contains(&c)
-    };
+    let is_unsafe = |c: char| is_unsafe(c) && !allowed.contains(&c);
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
@@ -263,6 +271,16 @@ pub(crate) fn node_ids(nodes: impl IntoIterator<Item = NodeId>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_json_line_escapes_exactly_the_unsafe_characters() {
+        for c in '\0'..'\u{2100}' {
+            let value = format!("é€{c}");
+            let line = json_line(&value).ok().unwrap();
+            assert_eq!(serde_json::from_str::<String>(&line).unwrap(), value);
+            assert_eq!(line.trim_end().contains(c), !is_unsafe(c), "{c:?}");
+        }
+    }
 
     #[test]
     fn sizes_are_written_with_one_digit_after_the_point() {

@@ -25,7 +25,7 @@ use chronik_types::words::counted;
 use chronik_types::{PartitionId, Timestamp};
 use clap::{ArgMatches, Command, value_parser};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::connection::with_registry_options;
 use super::format::unescape;
@@ -330,9 +330,8 @@ fn timed_out(limit: Duration) -> String {
     format!("the cluster did not respond within {limit:?} (--timeout)")
 }
 
-/// A record that the producer has accepted: its location in the input, the time it was accepted, and its pending
-/// delivery.
-type Sent = (InputLocation, Instant, Delivery);
+/// A record that the producer has accepted: its location in the input, and its pending delivery.
+type Sent = (InputLocation, Delivery);
 
 /// Passes the input to the producer, and stops at the first line that fails.
 async fn send_all(
@@ -351,13 +350,13 @@ async fn send_all(
     let mut has_uncommitted = false;
     let mut placement = Placement::new(client, topic, common.partitioner);
     while let Some(batch) = pieces.recv().await {
+        let now = clock.wall().as_millis();
         for (location, piece) in batch {
             // Stop at the first failure, because producing later records would put them ahead of the failed one, out of
             // input order.
             if *is_failed.borrow() {
                 return Ok(());
             }
-            let now = clock.wall().as_millis();
             let given =
                 match piece.and_then(|piece| input.encoded_record(&piece, now, &common.encoding)) {
                     Ok(None) => continue,
@@ -408,7 +407,7 @@ async fn send_all(
             };
             match sent {
                 // The send cannot fail, because the collector runs until this sender is dropped.
-                Ok(Ok(delivery)) => drop(collected.send((location, Instant::now(), delivery))),
+                Ok(Ok(delivery)) => drop(collected.send((location, delivery))),
                 Ok(Err(reason)) => return Err((location, reason)),
                 Err(_) => return Err((location, timed_out(limit))),
             }
@@ -455,19 +454,26 @@ async fn collect(
     failed: watch::Sender<bool>,
 ) -> Summary {
     let mut summary = Summary::default();
-    let mut since = Instant::now();
-    while let Some((location, sent_at, delivery)) = deliveries.recv().await {
-        if summary.first.is_none() {
-            since = since.max(sent_at);
-        }
-        let (reason, maybe_written) = match timeout_at(since + limit + GRACE, delivery).await {
-            Ok(Ok(_)) => {
+    // Records that follow a failed one share its deadline.
+    let mut deadline = None;
+    while let Some((location, delivery)) = deliveries.recv().await {
+        let expired = async {
+            sleep_until(*deadline.get_or_insert_with(|| Instant::now() + limit + GRACE)).await;
+        };
+        // Most results arrive together with earlier ones, and then no timer is set.
+        let delivered = tokio::select! {
+            biased;
+            delivered = delivery => Some(delivered),
+            () = expired => None,
+        };
+        let (reason, maybe_written) = match delivered {
+            Some(Ok(_)) => {
                 summary.acknowledged += 1;
-                since = Instant::now();
+                deadline = None;
                 continue;
             }
-            Ok(Err(error)) => (cluster::words(&error.cause), error.maybe_written),
-            Err(_) => (timed_out(limit), true),
+            Some(Err(error)) => (cluster::words(&error.cause), error.maybe_written),
+            None => (timed_out(limit), true),
         };
         failed.send_replace(true);
         let unsure = if maybe_written {

@@ -234,15 +234,15 @@ impl ProducerOptions {
 pub struct Producer {
     core: Arc<Core>,
     buffer: Arc<Semaphore>,
-    lanes: Mutex<BTreeMap<(String, PartitionId), mpsc::UnboundedSender<Queued>>>,
     topics: Mutex<BTreeMap<String, TopicPartitioning>>,
 }
 
-/// The per-topic state for choosing a partition.
+/// The per-topic state for choosing a partition and its lane.
 #[derive(Debug)]
 struct TopicPartitioning {
     count: i32,
     rotation: Rotation,
+    lanes: BTreeMap<PartitionId, mpsc::UnboundedSender<Queued>>,
 }
 
 impl Producer {
@@ -279,7 +279,6 @@ impl Producer {
                 transactional,
                 failure: Mutex::default(),
             }),
-            lanes: Mutex::default(),
             topics: Mutex::default(),
         }
     }
@@ -287,7 +286,9 @@ impl Producer {
     /// Switches to a new producer id or epoch. Sequence numbers restart at 0, and the connections are kept. The caller
     /// must flush the producer first.
     pub(crate) fn renew(&mut self, identity: ProducerIdentity) {
-        self.lanes.lock().clear();
+        for topic in self.topics.lock().values_mut() {
+            topic.lanes.clear();
+        }
         self.core = Arc::new(Core {
             client: self.core.client.clone(),
             pool: Arc::clone(&self.core.pool),
@@ -330,9 +331,11 @@ impl Producer {
             done,
             permit,
         };
-        let mut lanes = self.lanes.lock();
-        let lane = lanes
-            .entry((topic.to_owned(), partition))
+        let mut topics = self.topics.lock();
+        let known = topics.get_mut(topic).expect("a partition was chosen");
+        let lane = known
+            .lanes
+            .entry(partition)
             .or_insert_with(|| self.open_lane(topic, partition));
         lane.send(queued).map_err(|_| ClientError::Stopped)?;
         Ok(Delivery(delivery))
@@ -386,6 +389,7 @@ impl Producer {
             .or_insert_with(|| TopicPartitioning {
                 count,
                 rotation: Rotation::default(),
+                lanes: BTreeMap::new(),
             });
     }
 

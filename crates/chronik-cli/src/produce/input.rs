@@ -30,7 +30,7 @@ pub(super) enum LineFormat {
 }
 
 /// The input for one record: a line without its line ending, a JSON object, or a file.
-pub(super) type Piece = Vec<u8>;
+pub(super) type Piece = Bytes;
 
 /// The location of a piece in the input, for error messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,7 +55,7 @@ impl Input {
     /// values are encoded, because it has no JSON.
     pub(super) fn encoded_record(
         &self,
-        piece: &[u8],
+        piece: &Piece,
         now: i64,
         encoding: &Encoding,
     ) -> Result<Option<InputRecord>, String> {
@@ -74,9 +74,9 @@ impl Input {
     }
 
     /// Converts a piece to a record. Returns `None` for a blank line if a key is expected.
-    pub(super) fn record(&self, piece: &[u8], now: i64) -> Result<Option<InputRecord>, String> {
+    pub(super) fn record(&self, piece: &Piece, now: i64) -> Result<Option<InputRecord>, String> {
         let value = |bytes: &[u8]| InputRecord {
-            value: Some(Bytes::copy_from_slice(bytes)),
+            value: Some(piece.slice_ref(bytes)),
             ..InputRecord::default()
         };
         match self {
@@ -86,9 +86,9 @@ impl Input {
                 .map_err(|error| without_position(&error).to_owned()),
             Self::Lines(LineFormat::Text { separator, null }) => {
                 let (key, rest) = match separator {
-                    None => (None, piece),
+                    None => (None, &piece[..]),
                     Some(separator) => match split(piece, separator.as_bytes()) {
-                        Some((key, rest)) => (Some(Bytes::copy_from_slice(key)), rest),
+                        Some((key, rest)) => (Some(piece.slice_ref(key)), rest),
                         None if piece.trim_ascii().is_empty() => return Ok(None),
                         None => return Err(format!("missing key separator {separator:?}")),
                     },
@@ -126,7 +126,7 @@ mod tests {
     }
 
     fn read(input: &Input, line: &str) -> (Option<String>, Option<String>) {
-        let given = input.record(line.as_bytes(), 0).unwrap().unwrap();
+        let given = input.record(&line.to_owned().into(), 0).unwrap().unwrap();
         let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         (given.key.map(text), given.value.map(text))
     }
@@ -142,7 +142,7 @@ mod tests {
             read(&input, "::"),
             (Some(String::new()), Some(String::new()))
         );
-        let error = input.record(b"k:v", 0).unwrap_err();
+        let error = input.record(&"k:v".into(), 0).unwrap_err();
         assert_eq!(error, "missing key separator \"::\"");
     }
 

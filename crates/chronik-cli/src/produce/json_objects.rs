@@ -116,7 +116,7 @@ impl JsonObjects {
         let mut text = std::mem::take(&mut self.text);
         text.extend_from_slice(rest);
         if self.first_line == number && !text.contains(&b'\r') {
-            return Ok((InputLocation::Line(number), Ok(text)));
+            return Ok((InputLocation::Line(number), Ok(text.into())));
         }
         // Validates before compacting, because removing white space could join two tokens into a valid one.
         if let Err(error) = serde_json::from_slice::<IgnoredAny>(&text) {
@@ -124,7 +124,10 @@ impl JsonObjects {
             let reason = format!("invalid JSON: {}", without_position(&error.to_string()));
             return Err((InputLocation::Line(line), reason));
         }
-        Ok((InputLocation::Line(self.first_line), Ok(compact(&text))))
+        Ok((
+            InputLocation::Line(self.first_line),
+            Ok(compact(&text).into()),
+        ))
     }
 }
 
@@ -182,7 +185,7 @@ mod tests {
         let fault = found.iter().position(|(_, piece)| piece.is_err());
         found.truncate(fault.map_or(usize::MAX, |at| at + 1));
         let shown = found.into_iter().map(|(location, piece)| {
-            let text = piece.map_or_else(|why| why, |text| String::from_utf8(text).unwrap());
+            let text = piece.map_or_else(|why| why, |text| String::from_utf8(text.into()).unwrap());
             format!("{location}: {text}")
         });
         shown.collect()

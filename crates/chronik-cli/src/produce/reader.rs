@@ -4,6 +4,7 @@
 
 use std::io;
 
+use bytes::{Bytes, BytesMut};
 use chronik_io::text::Lines;
 use tokio::sync::mpsc;
 
@@ -12,6 +13,8 @@ use super::json_objects::{Found, JsonObjects};
 use crate::output::note;
 
 const PIECES_AT_ONCE: usize = 1000;
+/// Lines share buffers of this size, because freeing each line on another thread costs more than copying it.
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Starts the reader thread and returns its channel. Each batch holds as many pieces as the thread could read without
 /// waiting. The thread ends at the end of its input, at the first error, or when the receiver is dropped.
@@ -33,7 +36,9 @@ pub(super) fn start(input: &Input) -> mpsc::Receiver<Vec<Found>> {
 
 fn read_files(paths: Vec<String>, sender: &mpsc::Sender<Vec<Found>>) {
     for path in paths {
-        let piece = std::fs::read(&path).map_err(|error| format!("cannot read: {error}"));
+        let piece = std::fs::read(&path)
+            .map(Bytes::from)
+            .map_err(|error| format!("cannot read: {error}"));
         let pieces = vec![(InputLocation::File(path), piece)];
         if sender.blocking_send(pieces).is_err() {
             return;
@@ -51,6 +56,7 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
         Err(error) => return drop(sender.blocking_send(vec![unreadable(1, error)])),
     };
     let mut pieces = Vec::new();
+    let mut buffer = BytesMut::with_capacity(BUFFER_BYTES);
     for number in 1.. {
         match (lines.next_line(), &mut objects) {
             (Ok(Some(line)), Some(objects)) => objects.push(number, &line, &mut pieces),
@@ -60,7 +66,8 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
                 {
                     note(&format!("chronik: warning: {warning}"));
                 }
-                pieces.push((InputLocation::Line(number), Ok(line)));
+                buffer.extend_from_slice(&line);
+                pieces.push((InputLocation::Line(number), Ok(buffer.split().freeze())));
             }
             (Ok(None), objects) => {
                 pieces.extend(objects.as_ref().and_then(|open| open.finish(number - 1)));

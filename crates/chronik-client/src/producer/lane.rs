@@ -479,6 +479,8 @@ impl Lane {
 impl InFlightBatch {
     fn deliver(self, first: Delivered) {
         let offsets = first.offset.map(Offset::get);
+        // The buffer is released once, because each release takes a lock that senders need.
+        let mut permit: Option<OwnedSemaphorePermit> = None;
         for (index, pending) in (0_i64..).zip(self.waiting) {
             let delivered = Delivered {
                 offset: offsets.map(|base| Offset::new(base + index)),
@@ -486,6 +488,10 @@ impl InFlightBatch {
             };
             // Ignore a failure to send the result, because the caller may have dropped its `Delivery`.
             let _ = pending.done.send(Ok(delivered));
+            match &mut permit {
+                Some(permit) => permit.merge(pending.permit),
+                None => permit = Some(pending.permit),
+            }
         }
     }
 }
