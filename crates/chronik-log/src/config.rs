@@ -88,7 +88,7 @@ pub struct LogManagerOptions {
     pub journal_frame_bytes_max: usize,
     /// The threshold for bypassing the journal. If one log has at least this many bytes in a group commit, those bytes
     /// are not written to the journal. With `None`, everything is journaled. On a saturated device, the threshold can
-    /// drop to a sixteenth of the configured value.
+    /// be much lower.
     pub bypass_bytes: Option<u64>,
     /// A checkpoint begins after this many bytes have been written to the journal.
     pub checkpoint_bytes: u64,

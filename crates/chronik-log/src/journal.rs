@@ -75,8 +75,7 @@ impl<L> Journal<L> {
 
     /// Whether other work should give way to the commits.
     pub(crate) fn is_disk_busy(&self, now: Instant) -> bool {
-        let has_pending = self.queue.pending_bytes() > 0;
-        self.disk_load.lock().is_busy(now, has_pending)
+        self.disk_load.lock().is_busy(now)
     }
 
     /// Waits until everything queued before the call is durable and applied.

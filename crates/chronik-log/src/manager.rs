@@ -9,7 +9,7 @@
 //! - `chooser`: the size from which an append bypasses the journal, and when a commit waits for more appends.
 //! - `housekeeper`: checkpoints and journal files.
 //! - `flush`: a sync of one log on request.
-//! - `cleaner`: compaction, dirtiest log first.
+//! - `cleaner`: compaction, one log at a time.
 //! - `expiry`: idle producers, and the memory budget of producer state.
 //! - `integrity`: corrupt logs, and requests for a scrub.
 //! - `renamer`: renames the files of deleted logs and segments, in the journal writer's task.

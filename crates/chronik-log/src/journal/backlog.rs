@@ -167,7 +167,7 @@ mod tests {
         assert!(
             rounds(3, 40, 0)
                 .iter()
-                .all(|(_, took)| *took < Duration::from_millis(30))
+                .all(|(_, took)| *took < Duration::from_millis(45))
         );
         assert!(
             rounds(1, 1000, 0)

@@ -13,11 +13,14 @@ const DELAY_MAX: Duration = Duration::from_millis(10);
 const MEAN_PARTS: u32 = 8;
 /// After this long without a commit, there is nothing to give way to.
 const IDLE: Duration = Duration::from_secs(1);
+/// The fastest commit is forgotten after this long, because a disk can become slower for good.
+const FASTEST_KEPT: Duration = Duration::from_secs(600);
 
 /// How long the journal's commits take.
 #[derive(Debug, Default)]
 pub(crate) struct DiskLoad {
-    fastest: Option<Duration>,
+    fastest: Duration,
+    fastest_until: Instant,
     mean: Duration,
     last_commit: Instant,
 }
@@ -25,20 +28,25 @@ pub(crate) struct DiskLoad {
 impl DiskLoad {
     /// Records a commit that has just ended, and returns whether it was slow.
     pub(crate) fn on_commit(&mut self, now: Instant, took: Duration) -> bool {
-        self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
+        if took <= self.fastest || now >= self.fastest_until {
+            self.fastest = took;
+            self.fastest_until = now + FASTEST_KEPT;
+        }
+        if now.since(self.last_commit) >= IDLE + took {
+            self.mean = Duration::ZERO;
+        }
         self.mean = self.mean - self.mean / MEAN_PARTS + took / MEAN_PARTS;
         self.last_commit = now;
         self.is_slow(took)
     }
 
-    /// Whether the latest commits were slow on average, and appends are still coming or waiting.
-    pub(crate) fn is_busy(&self, now: Instant, has_pending: bool) -> bool {
-        self.is_slow(self.mean) && (has_pending || now.since(self.last_commit) < IDLE)
+    /// Whether the latest commits were slow on average, and appends are still coming.
+    pub(crate) fn is_busy(&self, now: Instant) -> bool {
+        self.is_slow(self.mean) && now.since(self.last_commit) < IDLE
     }
 
     fn is_slow(&self, took: Duration) -> bool {
-        let fastest = self.fastest.unwrap_or_default();
-        took > fastest + fastest.max(DELAY_MAX)
+        took > self.fastest + self.fastest.max(DELAY_MAX)
     }
 }
 
@@ -58,13 +66,20 @@ mod tests {
 
     #[test]
     fn a_disk_is_busy_while_its_commits_take_longer_than_they_can() {
-        let is_busy = |commits| after(commits).is_busy(Instant::default(), false);
+        let is_busy = |commits| after(commits).is_busy(Instant::default());
         assert!(is_busy(&[(1, 1), (15, 20)]));
         assert!(!is_busy(&[(1, 1), (15, 20), (1, 5)]));
         assert!(!is_busy(&[(1, 20), (40, 1)]), "one pause");
         assert!(!is_busy(&[(30, 1), (50, 50)]), "a disk that is always slow");
-        let later = Instant::default() + IDLE;
-        let load = after(&[(1, 1), (15, 20)]);
-        assert!(load.is_busy(later, true) && !load.is_busy(later, false));
+    }
+
+    #[test]
+    fn a_pause_ends_the_busy_time_and_a_disk_that_stays_slower_is_measured_again() {
+        let slow = Duration::from_millis(15);
+        let mut load = after(&[(1, 1), (15, 20)]);
+        let later = Instant::default() + 2 * IDLE;
+        assert!(!load.is_busy(later));
+        assert!(load.on_commit(later, slow) && !load.is_busy(later));
+        assert!(!load.on_commit(later + FASTEST_KEPT, slow));
     }
 }

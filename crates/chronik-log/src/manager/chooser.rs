@@ -29,11 +29,11 @@ pub(super) use self::overlap::{IN_FLIGHT_MAX, PENDING_BYTES_MAX};
 /// The minimum duration of a measurement period, and its minimum number of commits.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_COMMITS_MIN: u64 = 3;
-/// A gap this long between commits starts a new period, because the old one would not measure the full throughput.
+/// A gap this long between the journal's commits starts a new period, because the old one would not measure the full throughput.
 const GAP: Duration = Duration::from_millis(100);
 /// Each new measurement period multiplies the weight of the earlier periods by this factor.
 const DECAY: f64 = 0.875;
-/// While `CommitPath::Segments` is chosen, the size threshold for bypassing the journal is divided by this number.
+/// On a saturated device, a sync of a segment pays off from the size threshold divided by this number.
 ///
 /// A segment sync has a fixed overhead, because it writes the last page and the filesystem's metadata. Consider an
 /// append whose size is the default threshold divided by this number. For that append, the overhead is about half the
@@ -236,17 +236,18 @@ impl Chooser {
             self.under_way = [self.under_way[1], commit.pending_bytes];
         }
         let last_end = self.last_end.replace(now).unwrap_or(now);
-        if commit.began >= last_end + GAP {
+        if commit_path == CommitPath::Journal && commit.began >= last_end + GAP {
             // The load has paused, and the next one is measured from its beginning.
             self.period = Period::default();
+            self.load.take_if(|load| now >= load.last_seen + FORGET);
         }
-        self.load.take_if(|load| now >= load.last_seen + FORGET);
         let period = &mut self.period;
         let Some(began) = period.began else {
             // Start the measurement period after this commit, and do not count the commit. The first sync of segments
             // would distort the result, because it also writes the data that earlier appends have left in the page
             // cache.
-            period.began = is_chosen.then_some(now);
+            let is_overdue = self.load.is_some_and(|load| now >= load.last_seen + FORGET);
+            period.began = (is_chosen || is_overdue).then_some(now);
             return;
         };
         period.bytes += commit.bytes;
@@ -257,7 +258,8 @@ impl Chooser {
                 commit.pending_bytes as f64 * now.since(commit.began.max(began)).as_secs_f64();
         }
         let time = now.since(began);
-        if time >= PERIOD && period.commits >= PERIOD_COMMITS_MIN {
+        let is_measured = period.commits >= PERIOD_COMMITS_MIN || time >= FORGET;
+        if time >= PERIOD && is_measured {
             let period = std::mem::take(period);
             self.choose_path(now, period, time);
             self.period.began = (commit_path == self.commit_path()).then_some(now);
@@ -275,6 +277,8 @@ impl Chooser {
         let is_saturated = time < FORGET
             && self.bypass_bytes.is_some_and(is_full)
             && period.large_bytes >= period.bytes / 2;
+        self.load
+            .take_if(|load| !is_saturated && now >= load.last_seen + FORGET);
         if !is_saturated && self.commit_path() == CommitPath::Journal {
             return;
         }
@@ -368,6 +372,17 @@ mod tests {
                 large_bytes: if device.has_large_logs { bytes } else { 0 },
                 pending_bytes: device.pending_bytes,
             };
+            if commit_path == CommitPath::Segments {
+                // The journal records the sync.
+                let state = Commit {
+                    commit_path: CommitPath::Journal,
+                    began: self.1,
+                    bytes: 0,
+                    large_bytes: 0,
+                    ..commit
+                };
+                self.0.on_committed(self.1, state);
+            }
             self.0.on_committed(self.1, commit);
             commit_path
         }
@@ -572,6 +587,26 @@ mod tests {
         };
         assert!(waits(pending_bytes * 4 / 5));
         assert!(!waits(pending_bytes - 4096));
+    }
+
+    #[test]
+    fn syncs_of_segments_that_take_long_are_judged_too() {
+        let time = Duration::from_millis(200);
+        for (segments, shares) in [(240, 0..10), (920, 90..101)] {
+            let mut model = Model::new();
+            let device = Device { segments, ..CAPPED };
+            let mut in_segments = Duration::ZERO;
+            while model.1 < Instant::from_nanos(0) + Duration::from_secs(100) {
+                match model.0.commit_path() {
+                    CommitPath::Journal => _ = model.commit(device, COMMIT),
+                    CommitPath::Segments => {
+                        model.commit(device, time);
+                        in_segments += time;
+                    }
+                }
+            }
+            assert!(shares.contains(&in_segments.as_secs()), "{in_segments:?}");
+        }
     }
 
     #[test]

@@ -27,6 +27,8 @@ const TURN_MAX: Duration = Duration::from_millis(250);
 /// How long the concurrency of reads stays limited after the last slow commit. Fast commits do not lift the limit at
 /// once, because the limit itself may be the reason why they are fast.
 const CONGESTED_FOR: Duration = Duration::from_secs(30);
+/// The limit on concurrency ends this long after a producer's last write.
+const IDLE: Duration = Duration::from_secs(2);
 /// The configured rate limit applies for this long after a producer's write.
 const QUIET: Duration = Duration::from_millis(100);
 
@@ -145,8 +147,12 @@ impl ColdReadThrottle {
     }
 
     fn has_rate(&self) -> bool {
+        self.rate().is_some() && self.has_written_within(QUIET)
+    }
+
+    fn has_written_within(&self, time: Duration) -> bool {
         let written = Instant::from_nanos(self.written.load(Ordering::Relaxed));
-        self.rate().is_some() && written.as_nanos() > 0 && self.clock.now().since(written) < QUIET
+        written.as_nanos() > 0 && self.clock.now().since(written) < time
     }
 
     fn is_congested(&self) -> bool {
@@ -156,7 +162,7 @@ impl ColdReadThrottle {
         if is_busy {
             *until = now + CONGESTED_FOR;
         }
-        now < *until
+        is_busy || (now < *until && self.has_written_within(IDLE))
     }
 }
 
@@ -198,14 +204,23 @@ mod tests {
     async fn only_device_reads_take_turns_and_only_for_a_while_after_the_disk_was_busy() {
         let (throttle, is_busy) = throttle(None);
         assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
+        throttle.note_write(throttle.clock.now());
         is_busy.store(true, Ordering::Relaxed);
         assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 30);
+        sleep(IDLE).await;
+        assert_eq!(
+            six_reads(&throttle, ReadSource::Device, 10).await,
+            10,
+            "nobody writes"
+        );
+        throttle.note_write(throttle.clock.now());
         assert_eq!(six_reads(&throttle, ReadSource::Old, 10).await, 10);
         assert_eq!(
             six_reads(&throttle, ReadSource::Device, 60_000).await,
             60_500,
             "reads hang"
         );
+        throttle.note_write(throttle.clock.now());
         assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
     }
 

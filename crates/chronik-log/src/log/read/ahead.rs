@@ -28,15 +28,22 @@ pub struct UpcomingRead {
     pub bytes: Range<usize>,
 }
 
-/// Loads the bytes in the given order, several ranges at a time, and waits for the device. Errors are left to the reads
-/// that follow.
+/// Loads the bytes in the given order, several ranges at a time, and waits for the device. Stops once the disk is
+/// busy. Errors are left to the reads that follow.
 pub fn read_ahead(reads: &[UpcomingRead]) {
     let wait = |(file, last): (Arc<dyn File>, u64)| _ = file.read_at(&mut [0], last);
     let mut in_flight = VecDeque::new();
-    for (file, range) in reads.iter().filter_map(UpcomingRead::missing) {
+    for read in reads {
+        let Some((file, range)) = read.missing() else {
+            continue;
+        };
+        let shared = &read.log.shared;
         for start in range.clone().step_by(STEP_BYTES as usize) {
             if in_flight.len() == STEPS_MAX {
                 in_flight.drain(..1).for_each(wait);
+            }
+            if shared.journal.is_disk_busy(shared.env.clock.now()) {
+                return;
             }
             let end = range.end.min(start + STEP_BYTES);
             file.will_need(start, end - start);

@@ -87,8 +87,7 @@ impl PartitionLog {
             return true;
         };
         let left = usize::try_from(segment.size.saturating_sub(position)).unwrap_or(usize::MAX);
-        let len = left.min(bytes_max);
-        len > 0 && !segment.file.is_resident(position, len)
+        !segment.file.is_resident(position, left.min(bytes_max))
     }
 }
 

@@ -90,9 +90,6 @@ pub(super) async fn read(visitor: &mut Visitor<'_>, bytes_max: usize) -> Outcome
         return Outcome::default();
     }
     let (wanted, source) = demand(visitor, &readable, bytes_max);
-    if source >= ReadSource::Old {
-        read_ahead::start(visitor, &readable, bytes_max, source);
-    }
     let turn = visitor.context.node.cold_reads.turn(source).await;
     let reader = Reader {
         visitor,
@@ -189,6 +186,9 @@ impl Reader<'_, '_> {
             turn = Turn::default();
             held = reserve(limit + headers).await;
         }
+        if source >= ReadSource::Old {
+            read_ahead::start(self.visitor, self.readable, limit, source);
+        }
         let mut outcome = turn.run(self.read_within(limit)).await;
         // The first batch is returned even if it exceeds the limit, so the records can be larger than the reservation.
         let copied = outcome.copied_bytes.min(budget.total());
@@ -219,9 +219,7 @@ impl Reader<'_, '_> {
                 outcome.passed_over.get_or_insert(index);
                 break;
             }
-            let is_old = |partition: Arc<Partition>| {
-                partition.read_source(entry.wanted.from, 1) >= ReadSource::Old
-            };
+            let is_old = |partition: Arc<Partition>| partition.is_old(entry.wanted.from);
             let is_late = before > 0
                 && turn_end.is_some_and(|end| clock.now() >= end)
                 && entry

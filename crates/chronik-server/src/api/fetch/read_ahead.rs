@@ -16,8 +16,9 @@ pub(super) fn start(
     let old = readable.iter().filter_map(|index| {
         let entry = visitor.set.entry(*index);
         let partition = entry.watch.as_ref().and_then(Watch::partition)?;
-        let is_old = partition.read_source(entry.wanted.from, 0) >= ReadSource::Old;
-        is_old.then_some((entry, partition))
+        partition
+            .is_old(entry.wanted.from)
+            .then_some((entry, partition))
     });
     let Some((first, any)) = old.clone().next() else {
         return;

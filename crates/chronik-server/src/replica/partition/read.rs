@@ -154,6 +154,11 @@ impl Partition {
         }
     }
 
+    /// Whether the record at `from` is in the local log, and was not appended a moment ago. Does no I/O.
+    pub(crate) fn is_old(&self, from: Offset) -> bool {
+        !self.log.is_recent(from) && from >= self.log.offsets().log_start
+    }
+
     /// Returns where a read at `from` would find its records.
     pub(crate) fn read_source(&self, from: Offset, bytes_max: usize) -> ReadSource {
         if self.log.is_recent(from) {
