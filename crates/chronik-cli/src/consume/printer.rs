@@ -21,7 +21,7 @@ use super::selection::Selection;
 use crate::args::parsed;
 
 /// No further record is fetched while this much output is waiting to be written.
-const BUFFER_BYTES: usize = 1 << 18;
+const BUFFER_BYTES: usize = 1 << 16;
 
 enum Style {
     Text(Format),
@@ -164,8 +164,7 @@ impl Printer {
     async fn start_write(&mut self) -> Outcome {
         self.finish_write().await?;
         if !self.buffer.is_empty() {
-            let next = Vec::with_capacity(self.buffer.len().min(2 * BUFFER_BYTES));
-            let bytes = std::mem::replace(&mut self.buffer, next);
+            let bytes = std::mem::take(&mut self.buffer);
             self.writing = Some(spawn_blocking(move || {
                 let mut out = Output::with_clean_up();
                 out.bytes(&bytes).and_then(|()| out.flush())
