@@ -13,7 +13,7 @@ use crate::log::PartitionLog;
 /// The most bytes that are requested from the device at once.
 const STEP_BYTES: u64 = 256 << 10;
 /// The most steps that one caller has in flight. A commit of the journal can wait behind them.
-const STEPS_MAX: usize = 16;
+const STEPS_MAX: usize = 4;
 
 /// Bytes of a log that a consumer will read soon.
 #[derive(Clone, Debug)]
