@@ -29,7 +29,8 @@ pub(super) use self::overlap::{IN_FLIGHT_MAX, PENDING_BYTES_MAX};
 /// The minimum duration of a measurement period, and its minimum number of commits.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_COMMITS_MIN: u64 = 3;
-/// A gap this long between the journal's commits starts a new period, because the old one would not measure the full throughput.
+/// A gap this long between the journal's commits starts a new period, because the old one would not measure the
+/// full throughput.
 const GAP: Duration = Duration::from_millis(100);
 /// Each new measurement period multiplies the weight of the earlier periods by this factor.
 const DECAY: f64 = 0.875;
