@@ -120,22 +120,23 @@ async fn a_fetch_from_the_disk_loads_the_next_response_of_each_partition_and_no_
     const LIMIT: i32 = 1 << 20;
     let topics = ["a", "b", "c", "d"];
     let dir = data_dir();
-    // With this memory budget, only the last 8 MiB count as recent.
-    let settings = [
-        "chronik.scrub.bytes.per.second=0",
-        "chronik.memory.budget.bytes=33554432",
-    ];
-    let mut node = Node::spawn_with_settings("127.0.0.1:0", dir.path(), &settings);
-    node.until_ready();
+    let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
-    for topic in topics.into_iter().chain(["later", "last"]) {
+    for topic in topics {
         create_topic(&connection, topic, &[]).await;
         for _ in 0..10 {
             let written = produce(&connection, topic, batch(Codec::None, &vec![7; 600_000])).await;
             assert_eq!(written.unwrap().0, 0);
         }
+    }
+    // After a restart no record is recent, and after a second without a commit the disk is not busy.
+    assert_eq!(node.terminate(), Some(0));
+    let settings = ["chronik.scrub.bytes.per.second=0"];
+    let mut node = Node::spawn_with_settings("127.0.0.1:0", dir.path(), &settings);
+    node.until_ready();
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    for topic in topics {
         let file = std::fs::File::open(segment(dir.path(), topic)).unwrap();
-        file.sync_data().unwrap();
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
     }
     let request_for = |topic| fetch_request(topic, 0, LIMIT);
