@@ -208,12 +208,13 @@ impl Leader {
 
     /// Whether the follower may join the ISR. It must have all committed records, so it must have reached both the high
     /// watermark and the start of this epoch: a new leader's high watermark may still be behind the previous leader's.
-    /// It must also have fetched with its current broker epoch.
+    /// It must also have fetched with its current broker epoch. A member of the ELR need not have compacted up to the
+    /// removal offset: it may lead anyway, is never rebuilt, and gets no writes to compact while the ISR is too small.
     fn may_join(&self, follower: &Replica, brokers: Brokers<'_>) -> bool {
         let needed = self.high_watermark.max(self.epoch_start);
         follower.position(self.settings.durability) >= Some(needed)
             && follower.is_comparable
-            && follower.cleanup.cleaned >= self.removal
+            && (follower.cleanup.cleaned >= self.removal || self.counts_on(follower.node))
             && !follower.cleanup.is_rebuilding
             && !follower.is_syncing_backlog(self.settings.durability)
             && follower.broker_epoch.is_some()

@@ -508,6 +508,16 @@ fn a_stale_replica_joins_the_isr_only_after_its_rebuild() {
 }
 
 #[test]
+fn a_member_of_the_elr_that_has_lost_its_removal_offset_joins_the_isr() {
+    let mut leader = leader(&[ME], 100, 100, 2);
+    let mut registration = registration(1, &[ME]);
+    registration.elr.push(TWO);
+    let _ = leader.on_registration(seconds(0), &registration, &all);
+    leader.set_removal_offset(at(50));
+    assert_eq!(report(&mut leader, seconds(1), TWO, cleaned(0)), vec![1, 2]);
+}
+
+#[test]
 fn a_leader_yields_to_a_follower_with_committed_records_unless_it_has_committed_others() {
     let longer = |high_watermark| LongerLog {
         node: THREE,
