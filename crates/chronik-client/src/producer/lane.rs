@@ -346,6 +346,8 @@ impl Lane {
                 if !error.is_retriable() {
                     self.fail_permanently(error);
                 } else if after + self.backoff >= timeout {
+                    // Otherwise the next batch would go to the same node, which may no longer lead.
+                    self.core.client.mark_metadata_stale(&self.topic);
                     let last = Box::new(error);
                     self.fail_permanently(ClientError::GaveUp { after, last });
                 } else {

@@ -289,3 +289,21 @@ async fn after_a_fatal_error_a_new_record_is_not_mistaken_for_a_duplicate() {
     assert_eq!(offsets(&send(&producer, 2).await), [2, 3]);
     assert_eq!(fake.values("t", 0), ["0", "1", "0", "1"]);
 }
+
+#[tokio::test]
+async fn a_producer_that_gives_up_at_once_looks_for_the_new_leader_before_its_next_record() {
+    let fake = Fake::start(&[("t", 1)]).await;
+    let options = ProducerOptions {
+        delivery_timeout: Duration::ZERO,
+        ..options()
+    };
+    let producer = Producer::new(client(&fake).await, options).await.unwrap();
+    fake.fail(
+        ApiKey::Produce,
+        [Fault::Code(ErrorCode::NotLeaderOrFollower)],
+    );
+    assert!(send(&producer, 1).await[0].is_err());
+    fake.lock().requests.clear();
+    assert!(send(&producer, 1).await[0].is_ok());
+    assert!(fake.lock().requests.contains(&ApiKey::Metadata));
+}
