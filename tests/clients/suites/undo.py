@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from harness import RECORDS, Context, Started, eventually, log, test
 
 from suites import confluent
@@ -47,11 +47,12 @@ def run_librdkafka(context: Context, stack: ExitStack, protocol: str) -> Events:
         consumer.subscribe([TOPIC])
         while not stopped.is_set():
             with suppress(KafkaException):
-                record = consumer.poll(0.2)
-                if record is not None and not record.error():
-                    events.append(("processed", record.value().decode()))
-                    if not any(it.error for it in consumer.commit(record, asynchronous=False)):
-                        events.append(("finished", record.value().decode()))
+                records = [record for record in consumer.consume(500, 0.2) if not record.error()]
+                events.extend(("processed", record.value().decode()) for record in records)
+                ends = {record.partition(): record.offset() + 1 for record in records}
+                offsets = [TopicPartition(TOPIC, *end) for end in ends.items()]
+                if offsets and not any(it.error for it in consumer.commit(offsets=offsets, asynchronous=False)):
+                    events.extend(("finished", record.value().decode()) for record in records)
 
     stack.callback(stopped.set)
     for work in [produce, consume]:
