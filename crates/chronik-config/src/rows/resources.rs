@@ -31,8 +31,8 @@ rows! {
          changes. Default: the data directory.";
     Node JOURNAL_BYPASS_BYTES = "chronik.journal.bypass.bytes": u64 = long(0, MAX).default("524288"),
         "Bytes for one partition in one group commit from which they are synced in their segment instead of being \
-         written to the journal too. On a saturated disk the node lowers this to a sixteenth while it measures that \
-         to be faster. 0 journals everything.";
+         written to the journal too. On a saturated disk the node lowers this threshold while it measures that to be \
+         faster. 0 journals everything.";
     Node OLD_READS_BYTES_PER_SECOND = "chronik.old.reads.bytes.per.second": Option<u64> = long(0, MAX),
         "Throttle shared by all cold reads (consumers far behind the log end) while the node is taking writes, in \
          bytes per second; 0 is unlimited. Default: unlimited.";

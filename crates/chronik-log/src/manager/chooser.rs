@@ -153,6 +153,12 @@ struct Load {
     segments_phase: Option<SegmentsPhase>,
 }
 
+impl Load {
+    fn is_over(&self, now: Instant) -> bool {
+        now >= self.last_seen + FORGET
+    }
+}
+
 /// The choice between the journal and syncs of segments.
 #[derive(Debug)]
 pub(super) struct Chooser {
@@ -240,14 +246,14 @@ impl Chooser {
         if commit_path == CommitPath::Journal && commit.began >= last_end + GAP {
             // The load has paused, and the next one is measured from its beginning.
             self.period = Period::default();
-            self.load.take_if(|load| now >= load.last_seen + FORGET);
+            self.load.take_if(|load| load.is_over(now));
         }
         let period = &mut self.period;
         let Some(began) = period.began else {
             // Start the measurement period after this commit, and do not count the commit. The first sync of segments
             // would distort the result, because it also writes the data that earlier appends have left in the page
             // cache.
-            let is_overdue = self.load.is_some_and(|load| now >= load.last_seen + FORGET);
+            let is_overdue = self.load.is_some_and(|load| load.is_over(now));
             period.began = (is_chosen || is_overdue).then_some(now);
             return;
         };
@@ -278,8 +284,7 @@ impl Chooser {
         let is_saturated = time < FORGET
             && self.bypass_bytes.is_some_and(is_full)
             && period.large_bytes >= period.bytes / 2;
-        self.load
-            .take_if(|load| !is_saturated && now >= load.last_seen + FORGET);
+        self.load.take_if(|load| !is_saturated && load.is_over(now));
         if !is_saturated && self.commit_path() == CommitPath::Journal {
             return;
         }
