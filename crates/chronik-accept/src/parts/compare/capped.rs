@@ -35,7 +35,7 @@ pub(super) const TWENTY: Row = Row {
     title: "20 idempotent producers, 64 KiB batches",
     partitions: "16",
     client: Some(&["--idempotent", "true", "--producers", "20"]),
-    speed: Check::at_least(0.86, 0.85),
+    speed: Check::at_least(0.88, 0.85),
 };
 
 pub(super) const ROWS: [Row; 4] = [
@@ -51,14 +51,14 @@ pub(super) const ROWS: [Row; 4] = [
         name: "defaults",
         title: "one producer with librdkafka's defaults",
         client: Some(&["--batch-bytes", "1000000"]),
-        speed: Check::at_least(1.0, 1.0),
+        speed: Check::at_least(1.1, 1.0),
         ..TWENTY
     },
     Row {
         name: "java",
         title: "one producer with Java's defaults",
         client: None,
-        speed: Check::at_least(0.64, 0.85),
+        speed: Check::at_least(1.11, 1.0),
         ..TWENTY
     },
 ];
@@ -152,7 +152,7 @@ pub(super) fn evaluate(runs: &Runs, outcome: &mut Outcome) {
         .into_iter()
         .reduce(f64::min)
     {
-        Check::at_least(0.59, 0.85).evaluate(
+        Check::at_least(0.8, 0.85).evaluate(
             outcome,
             format!("{}: the worst ratio", TWENTY.title),
             format!("{worst:.2}"),

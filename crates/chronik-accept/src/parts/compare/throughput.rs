@@ -40,8 +40,8 @@ const IDEMPOTENT: Workload = Workload {
     client: &["--idempotent", "true"],
     config: None,
     checks: [
-        Some(Check::at_least(0.57, 0.9)),
-        Some(Check::at_most(1.18, 0.9)),
+        Some(Check::at_least(0.75, 0.9)),
+        Some(Check::at_most(0.64, 0.65)),
     ],
 };
 
