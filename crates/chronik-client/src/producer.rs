@@ -74,6 +74,9 @@ pub struct ProducerOptions {
     pub splits_batches: bool,
     /// Whether a failed record also fails all later records of its partition, so that none overtakes it.
     pub stops_at_failure: bool,
+    /// Whether the records that wait behind a batch fail with it when `delivery_timeout` ends its retries. Otherwise
+    /// each later batch is retried for that long too.
+    pub fails_queue_at_timeout: bool,
     /// How long a batch waits for more records.
     pub linger: Duration,
     /// The maximum number of in-flight batches per partition, from 1 to 5.
@@ -97,6 +100,7 @@ impl Default for ProducerOptions {
             batch_bytes: 64 << 10,
             splits_batches: false,
             stops_at_failure: false,
+            fails_queue_at_timeout: false,
             linger: Duration::ZERO,
             in_flight: 5,
             buffer_bytes: 32 << 20,
@@ -139,6 +143,8 @@ pub struct Delivered {
     pub offset: Option<Offset>,
     /// The timestamp that the server assigned, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<Timestamp>,
+    /// The throttle time of the response, if the producer has exceeded a quota.
+    pub throttle: Duration,
 }
 
 /// The error of a record whose write was not acknowledged.

@@ -406,7 +406,9 @@ mod tests {
     fn the_openapi_description_has_exactly_the_routes_and_marks_the_changes() {
         let description: Value = serde_json::from_slice(crate::response::OPENAPI).unwrap();
         let mut described = BTreeSet::new();
-        for (path, methods) in description["paths"].as_object().unwrap() {
+        // The produce requests have their own server URL.
+        let paths = description["paths"].as_object().unwrap().iter();
+        for (path, methods) in paths.filter(|(_, methods)| methods["servers"].is_null()) {
             for (method, operation) in methods.as_object().unwrap() {
                 let is_change = operation["x-change"] == true;
                 described.insert((method.to_uppercase(), path.clone(), is_change));

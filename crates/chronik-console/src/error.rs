@@ -2,12 +2,13 @@
 
 use axum::http::StatusCode;
 use chronik_client::ClientError;
+use chronik_http::body::BodyError;
 use chronik_types::ErrorCode;
 
 use crate::cluster::describe_error;
 use crate::node::LoginError;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     /// The name of a Kafka error code, or one of the console's own.
@@ -33,11 +34,29 @@ impl ApiError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", message)
     }
 
+    /// The error for a key or value that its schema cannot encode.
+    pub(crate) fn mismatch(part: &str, cause: &str) -> Self {
+        let text = format!("the {part} cannot be encoded: {cause}");
+        Self::new(StatusCode::BAD_REQUEST, "SCHEMA_MISMATCH", text)
+    }
+
     /// The error for a page that needs Describe on the cluster.
     pub(crate) fn cluster_denied() -> Self {
         let code = ErrorCode::ClusterAuthorizationFailed.name();
         let message = "this needs the Describe permission on the cluster";
         Self::new(StatusCode::FORBIDDEN, code, message)
+    }
+}
+
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        let code = match error {
+            BodyError::NoMemory => "UNAVAILABLE",
+            BodyError::TooLarge(_) | BodyError::TooSlow | BodyError::Incomplete => {
+                "INVALID_REQUEST"
+            }
+        };
+        Self::new(error.status(), code, error.to_string())
     }
 }
 

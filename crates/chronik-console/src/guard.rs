@@ -63,10 +63,12 @@ pub enum Mode {
     /// read, and only if [`Options::is_dev`] is set.
     #[default]
     Auto,
-    /// No user may make changes.
+    /// No user may make changes in the console. Only users who have logged in may produce.
     ReadOnly,
     /// Every user may read and make changes.
     ReadWrite,
+    /// There is no console. Only users who have logged in may produce.
+    Off,
 }
 
 impl Options {
@@ -76,17 +78,11 @@ impl Options {
         // follows a link.
         let site = request.headers.get("sec-fetch-site");
         let is_foreign = site.is_some_and(|site| site != "same-origin" && site != "none");
-        let refusal = match self.guard.check(&request.headers, Hosts::Known) {
-            Err(refusal) => refusal,
-            Ok(()) if is_foreign && request.uri.path().starts_with("/api/") => Refusal::Origin,
-            Ok(()) => return Ok(()),
-        };
-        let code = match refusal {
-            Refusal::NoHost => return Err(ApiError::invalid(refusal.to_string())),
-            Refusal::Host(_) => "HOST_NOT_ALLOWED",
-            Refusal::Origin => ORIGIN_NOT_ALLOWED,
-        };
-        Err(ApiError::new(refusal.status(), code, refusal.to_string()))
+        self.guard.check(&request.headers, Hosts::Known)?;
+        if is_foreign && request.uri.path().starts_with("/api/") {
+            return Err(Refusal::Origin.into());
+        }
+        Ok(())
     }
 
     /// Refuses an anonymous client that is not on loopback. An open Kafka listener does not admit it, because a
@@ -119,12 +115,24 @@ impl Options {
     ) -> Option<&'static str> {
         match self.mode {
             Mode::ReadOnly => Some("chronik.console.mode is read-only"),
+            Mode::Off => Some("chronik.console.mode is off"),
             Mode::Auto if !is_authenticated && !is_local(client, headers) => Some(
                 "without a login, changes are allowed only on loopback; enable SASL, or set \
                  chronik.console.mode=read-write",
             ),
             Mode::Auto | Mode::ReadWrite => None,
         }
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        let code = match refusal {
+            Refusal::NoHost => return Self::invalid(refusal.to_string()),
+            Refusal::Host(_) => "HOST_NOT_ALLOWED",
+            Refusal::Origin => ORIGIN_NOT_ALLOWED,
+        };
+        Self::new(refusal.status(), code, refusal.to_string())
     }
 }
 

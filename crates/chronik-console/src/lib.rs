@@ -1,4 +1,4 @@
-//! The web console: its pages, and the JSON API under `/api/v1`.
+//! The web console: its pages, and the JSON API under `/api/v1`. The crate also serves produce requests (`produce`).
 //!
 //! ```text
 //! request ─► guard (Host, Origin) ─► assets
@@ -6,7 +6,7 @@
 //! ```
 //! Handlers reach the cluster only as the logged-in [`User`], so the console has no rights of its own.
 //! The exception is the login to an external schema registry, where the console applies the ACLs itself.
-//! Between requests it keeps nothing: no task, timer, connection or cache.
+//! Between requests the console keeps nothing: no task, timer, connection or cache.
 //! Out of scope: sessions, and checking credentials and ACLs, which the node does. The pages' source is in `web/`.
 
 mod api;
@@ -15,6 +15,7 @@ mod error;
 mod guard;
 mod limits;
 mod node;
+mod produce;
 mod registry;
 mod response;
 
@@ -27,22 +28,35 @@ use axum::response::Response;
 use self::api::Api;
 pub use self::guard::{IdentityProvider, ListenerSecurity, Mode, Options};
 pub use self::node::{LoginError, Node, NodeRequest, Report, User};
+use self::produce::{Produce, Target};
 pub use self::registry::external_registry;
+/// The body of an HTTP request.
+pub use axum::body::Body;
 /// The request line and the headers of an HTTP request.
 pub use axum::http::request::Parts;
+pub use chronik_client::Transport;
 pub use chronik_controller::acl::{AclOperation, Resource};
+pub use chronik_http::body::{BodyError, ChargedBody};
 pub use chronik_http::guard::Guard;
 pub use chronik_registry_client::{Request as RegistryRequest, Response as RegistryResponse};
 pub use chronik_remote::CatalogTopic;
 
 /// Creates the console's router, which handles every path that is routed to it.
 pub fn router(node: Arc<dyn Node>, options: Options) -> Router {
-    let api = Arc::new(Api::new(node, options));
-    Router::new().fallback(serve).with_state(api)
+    let produce = Produce::new(Arc::clone(&node), options.clone());
+    let routes = Arc::new((Api::new(node, options), produce));
+    Router::new().fallback(serve).with_state(routes)
 }
 
-async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
+async fn serve(State(routes): State<Arc<(Api, Produce)>>, request: Request) -> Response {
+    let (api, produce) = &*routes;
     let (head, body) = request.into_parts();
+    if let Some(target) = Target::of(&head) {
+        return Box::pin(produce.serve(&target, &head, body)).await;
+    }
+    if api.options.mode == Mode::Off {
+        return response::text(axum::http::StatusCode::NOT_FOUND, "no such page");
+    }
     let is_api = head.uri.path().starts_with("/api/");
     let mut response = match (api.options.check(&head), response::asset(&head)) {
         (Err(error), _) if is_api => response::error(&head, &error),

@@ -4,18 +4,24 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::http::request::Parts;
 use bytes::Bytes;
+use chronik_client::Transport;
 use chronik_controller::acl::{AclOperation, Resource};
+use chronik_http::body::{BodyError, ChargedBody};
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::{Request, Response};
 use chronik_remote::CatalogTopic;
-use chronik_types::{AnyError, NodeId, Principal, Uuid};
+use chronik_types::{AnyError, ErrorCode, NodeId, PartitionId, Principal, TopicId, Uuid};
 
 /// The node whose HTTP listener serves the console.
 pub trait Node: Send + Sync {
     /// The address of a request's client.
     fn client_address(&self, request: &Parts) -> Option<SocketAddr>;
+
+    /// Whether the node accepts a password or a token on the connection of this request.
+    fn accepts_secrets(&self, request: &Parts) -> bool;
 
     /// Identifies a client by its `Authorization` header or its certificate, or as anonymous.
     fn log_in<'a>(&'a self, request: &'a Parts)
@@ -93,6 +99,22 @@ pub trait User: Send + Sync {
 
     /// Whether the ACLs allow an operation on every existing topic.
     fn may_on_all_topics(&self, operation: AclOperation) -> bool;
+
+    /// Checks that the user may write to a topic; a denial goes to the audit log. Returns the topic's id and partition
+    /// count, or `None` if it does not exist.
+    fn authorize_write<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Option<(TopicId, usize)>, ErrorCode>>;
+
+    /// Receives the body of a produce request within the node's memory budget.
+    fn receive<'a>(&'a self, body: &'a mut Body) -> BoxFuture<'a, Result<ChargedBody, BodyError>>;
+
+    /// Whether a partition has a leader.
+    fn has_leader(&self, topic: &str, partition: PartitionId) -> bool;
+
+    /// A transport that may read every topic, only to find out how a topic's keys are placed.
+    fn topic_reader(&self) -> Arc<dyn Transport>;
 
     /// The node that serves the console.
     fn node_id(&self) -> NodeId;

@@ -1,7 +1,7 @@
 //! Access to the schema registry as one user, for the duration of one API request.
 //!
-//! Invariant: no schema is cached beyond the request, so a change of the ACLs applies to the next request. The built-in
-//! registry checks the user's ACLs itself, and [`guarded`] checks them for an external registry.
+//! Invariant: the API caches no schema beyond the request, so a change of the ACLs applies to the next request. The
+//! built-in registry checks the user's ACLs itself, and [`guarded`] checks them for an external registry.
 
 mod external;
 mod guarded;

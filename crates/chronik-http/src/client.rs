@@ -51,7 +51,7 @@ pub struct Response {
     pub body: Vec<u8>,
     /// The `Location` header.
     pub location: Option<String>,
-    /// The `Retry-After` header, if it is in seconds.
+    /// The `Retry-After` header. Only a `Pool` understands one that is a date.
     pub retry_after: Option<Duration>,
 }
 

@@ -27,7 +27,7 @@ use serde_json::value::RawValue;
 
 use crate::Record;
 use crate::time::parse_time;
-pub use with_schema::{Encode, Encoders};
+pub use with_schema::{Encode, Encoders, encode_key};
 use with_schema::{decoding_entries, present};
 
 /// A record parsed from an input line.
@@ -208,6 +208,9 @@ impl<'de> Deserialize<'de> for Headers {
     }
 }
 
+/// The most members of an object of headers, which take many times their size in memory.
+const HEADERS_MAX: usize = 200_000;
+
 struct HeadersVisitor;
 
 impl<'de> Visitor<'de> for HeadersVisitor {
@@ -224,6 +227,11 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Headers, A::Error> {
         let mut headers = Vec::new();
         while let Some((key, value)) = map.next_entry::<String, Option<Text>>()? {
+            if headers.len() == HEADERS_MAX {
+                return Err(serde::de::Error::custom(format!(
+                    "a record may have at most {HEADERS_MAX} headers"
+                )));
+            }
             headers.push(RecordHeader {
                 key: key.into(),
                 value: value.map(|text| text.0.into()),

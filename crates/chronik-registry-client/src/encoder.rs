@@ -21,6 +21,15 @@ impl Encoder {
         message: Option<&str>,
     ) -> Result<Self, RegistryError> {
         let version = registry.version(subject, number, Deleted::Hidden).await?;
+        Self::of_version(registry, version, message).await
+    }
+
+    /// Like [`Self::new`], for a version that is already fetched.
+    pub async fn of_version(
+        registry: &Registry,
+        version: Version,
+        message: Option<&str>,
+    ) -> Result<Self, RegistryError> {
         let schema = registry
             .parse(&version.subject, &version.definition)
             .await?;
@@ -40,6 +49,11 @@ impl Encoder {
     /// The version that this encoder uses.
     pub fn version(&self) -> &Version {
         &self.version
+    }
+
+    /// The format of the schema.
+    pub fn format(&self) -> Format {
+        self.schema.format()
     }
 
     /// Returns the schema id followed by the encoded payload. An error names the invalid field.

@@ -20,6 +20,7 @@ mod transport;
 mod version;
 
 pub use chronik_schema::Format;
+pub use chronik_schema::wire::SchemaId;
 pub use decoder::{Decoder, Resolved, within_lookup_timeout};
 pub use encoder::Encoder;
 pub use error::RegistryError;

@@ -7,7 +7,7 @@ pub(crate) mod frame_reader;
 mod read_buffer;
 mod reply;
 pub(crate) mod reply_writer;
-mod sender_pace;
+pub(crate) mod sender_pace;
 
 pub(crate) use frame_reader::Frame;
 pub(crate) use reply::{REGION_READ_BYTES, Reply};

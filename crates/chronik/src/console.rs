@@ -8,18 +8,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_config::name;
 use chronik_console::{
-    AclOperation, CatalogTopic, Guard, IdentityProvider, ListenerSecurity, LoginError, Mode,
-    NodeRequest, Options, Parts, RegistryRequest, RegistryResponse, Report, Resource,
+    AclOperation, Body, BodyError, CatalogTopic, ChargedBody, Guard, IdentityProvider,
+    ListenerSecurity, LoginError, Mode, NodeRequest, Options, Parts, RegistryRequest,
+    RegistryResponse, Report, Resource, Transport,
 };
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
 use chronik_settings::NodeConfig;
-use chronik_types::{AnyError, NodeId, Principal};
+use chronik_types::{AnyError, ErrorCode, NodeId, PartitionId, Principal, TopicId};
 
-/// Creates the console for a node with these settings. Returns `None` if the console is off.
-pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Option<Console> {
+/// Creates the console for a node with these settings.
+pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Console {
     let mode = match config.text(name::CONSOLE_MODE) {
-        "off" => return None,
+        "off" => Mode::Off,
         "read-only" => Mode::ReadOnly,
         "read-write" => Mode::ReadWrite,
         _ => Mode::Auto,
@@ -56,9 +57,7 @@ pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Option<Console> {
             console_url: oidc.console_url,
         }),
     };
-    Some(Box::new(move |gateway| {
-        chronik_console::router(Arc::new(Node(gateway)), options)
-    }))
+    Box::new(move |gateway| chronik_console::router(Arc::new(Node(gateway)), options))
 }
 
 struct Node(Gateway);
@@ -66,6 +65,10 @@ struct Node(Gateway);
 impl chronik_console::Node for Node {
     fn client_address(&self, request: &Parts) -> Option<SocketAddr> {
         Gateway::client_address(request)
+    }
+
+    fn accepts_secrets(&self, request: &Parts) -> bool {
+        self.0.accepts_secrets(request)
     }
 
     fn log_in<'a>(
@@ -170,6 +173,25 @@ impl chronik_console::User for User {
 
     fn may_on_all_topics(&self, operation: AclOperation) -> bool {
         self.0.may_on_all_topics(operation)
+    }
+
+    fn authorize_write<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<Option<(TopicId, usize)>, ErrorCode>> {
+        self.0.authorize_write(topic)
+    }
+
+    fn receive<'a>(&'a self, body: &'a mut Body) -> BoxFuture<'a, Result<ChargedBody, BodyError>> {
+        self.0.receive(body)
+    }
+
+    fn has_leader(&self, topic: &str, partition: PartitionId) -> bool {
+        self.0.has_leader(topic, partition)
+    }
+
+    fn topic_reader(&self) -> Arc<dyn Transport> {
+        self.0.topic_reader()
     }
 
     fn node_id(&self) -> NodeId {

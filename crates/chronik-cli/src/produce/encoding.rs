@@ -1,7 +1,7 @@
 //! The options of `chronik produce` that encode JSON with a subject's schema.
 
 use bytes::Bytes;
-use chronik_records::json_line::{Encode, Encoders, InputRecord};
+use chronik_records::json_line::{Encode, Encoders, InputRecord, encode_key};
 use chronik_registry_client::Encoder;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, ArgMatches, Command};
@@ -129,15 +129,7 @@ impl Encoding {
         let Some(encode) = &self.key else {
             return Ok(key);
         };
-        let encoded = as_text(&key).and_then(|text| {
-            encode(&text).or_else(|reason| {
-                if text.trim_start().starts_with(['{', '[', '"']) {
-                    Err(reason)
-                } else {
-                    encode(&serde_json::Value::from(text).to_string())
-                }
-            })
-        });
+        let encoded = as_text(&key).and_then(|text| encode_key(encode, &text));
         encoded
             .map(Bytes::from)
             .map_err(|reason| format!("key: {reason}"))

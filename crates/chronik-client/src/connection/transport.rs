@@ -7,6 +7,7 @@ use bytes::Bytes;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::Rope;
 use chronik_types::{AnyError, NodeId};
+use futures_util::stream::{self, StreamExt};
 use tokio::sync::mpsc;
 
 use super::Shared;
@@ -21,6 +22,11 @@ pub trait Transport: fmt::Debug + Send + Sync {
     /// Delivers a request to the node at `addr`, and returns the response. Neither the request nor the response has a
     /// size prefix. An error closes the connection.
     fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, AnyError>>;
+
+    /// How many requests of one connection are delivered at a time. With more than one, a request can overtake another.
+    fn in_flight_max(&self) -> usize {
+        1
+    }
 }
 
 /// Creates a transport for a client inside a node, which reaches the other nodes by their ids.
@@ -62,15 +68,17 @@ pub fn node_at(addr: &str) -> Option<NodeId> {
     id.parse().ok().map(NodeId::new)
 }
 
-/// Delivers a connection's requests one after another, until one fails.
+/// Delivers a connection's requests until one fails.
 pub(super) async fn carry(
     transport: Arc<dyn Transport>,
     mut queue: mpsc::UnboundedReceiver<Rope>,
     shared: &Shared,
 ) -> ClientError {
-    while let Some(frame) = queue.recv().await {
-        let request = frame.into_bytes().slice(SIZE_BYTES..);
-        let response = match transport.call(&shared.addr, request).await {
+    let mut responses = stream::poll_fn(|context| queue.poll_recv(context))
+        .map(|frame| transport.call(&shared.addr, frame.into_bytes().slice(SIZE_BYTES..)))
+        .buffer_unordered(transport.in_flight_max());
+    while let Some(response) = responses.next().await {
+        let response = match response {
             Ok(response) => response,
             Err(reason) => return shared.closed(reason.to_string()),
         };

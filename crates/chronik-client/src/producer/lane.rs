@@ -310,6 +310,7 @@ impl Lane {
                 partition,
                 offset: None,
                 log_append_time: None,
+                throttle: Duration::ZERO,
             }))));
         }
         let response_future = connection.send(&request, version);
@@ -349,7 +350,11 @@ impl Lane {
                     // Otherwise the next batch would go to the same node, which may no longer lead.
                     self.core.client.mark_metadata_stale(&self.topic);
                     let last = Box::new(error);
-                    self.fail_permanently(ClientError::GaveUp { after, last });
+                    let cause = ClientError::GaveUp { after, last };
+                    self.fail_permanently(cause.clone());
+                    if self.core.options.fails_queue_at_timeout {
+                        self.fail_queue(&cause);
+                    }
                 } else {
                     self.recover(&error).await;
                 }
@@ -433,6 +438,22 @@ impl Lane {
             self.accepted_bytes = 0;
             self.sequence = Sequence::new(0);
         }
+    }
+
+    /// Fails the records that are in no batch yet.
+    fn fail_queue(&mut self, cause: &ClientError) {
+        let queued = std::iter::from_fn(|| self.records.try_recv().ok());
+        let pending = self
+            .held
+            .drain(..)
+            .chain(queued)
+            .map(|queued| PendingRecord {
+                done: queued.done,
+                permit: queued.permit,
+                record: None,
+            });
+        let pending = pending.collect();
+        self.fail(pending, cause, false);
     }
 
     fn fail(&self, waiting: Vec<PendingRecord>, cause: &ClientError, maybe_written: bool) {
@@ -523,6 +544,7 @@ fn batch_result(
         offset: (result.base_offset >= 0).then(|| Offset::new(result.base_offset)),
         log_append_time: (result.log_append_time_ms >= 0)
             .then(|| Timestamp::from_millis(result.log_append_time_ms)),
+        throttle: Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0)),
     })
 }
 

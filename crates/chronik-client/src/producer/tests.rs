@@ -201,6 +201,29 @@ async fn a_failure_says_whether_the_record_may_have_been_written() {
 }
 
 #[tokio::test]
+async fn the_records_behind_a_batch_that_is_given_up_can_fail_with_it() {
+    for (fails_queue_at_timeout, written) in [(false, 2), (true, 0)] {
+        let fake = Fake::start(&[("t", 1)]).await;
+        fake.fail(ApiKey::Produce, [Fault::ResponseLost]);
+        let options = ProducerOptions {
+            in_flight: 1,
+            delivery_timeout: Duration::ZERO,
+            fails_queue_at_timeout,
+            ..options()
+        };
+        let producer = Producer::new(client(&fake).await, options).await.unwrap();
+        let results = send(&producer, 3).await;
+        assert_eq!(results.iter().flatten().count(), written);
+        let is_unsure =
+            |result: &Result<_, SendError>| result.as_ref().is_err_and(|error| error.maybe_written);
+        assert_eq!(
+            Vec::from_iter(results.iter().map(is_unsure)),
+            [true, false, false]
+        );
+    }
+}
+
+#[tokio::test]
 async fn without_acknowledgements_there_are_no_offsets() {
     let fake = Fake::start(&[("t", 1)]).await;
     let options = ProducerOptions {

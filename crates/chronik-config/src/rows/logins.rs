@@ -52,7 +52,8 @@ rows! {
     Node CONSOLE_MODE = "chronik.console.mode": String = choice("auto|read-only|read-write|off").default("auto"),
         "What the web console and its API allow. With auto, a user needs a login or a browser on the node's own \
          machine; --dev also lets other machines read. With read-only, anonymous users can read from anywhere; with \
-         read-write, they can also make changes. ACLs apply in every mode.";
+         read-write, they can also make changes and write records over HTTP. Users with a login can write records \
+         over HTTP in every mode, and ACLs always apply.";
     Node CONSOLE_HOSTS = "chronik.console.hosts": String = text(),
         "Further host names under which the console, and an HTTP listener or schema registry on loopback, are served, \
          separated by commas, or * for any. IP addresses, localhost, the machine's name and the node's advertised \

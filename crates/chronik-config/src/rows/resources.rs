@@ -21,8 +21,9 @@ rows! {
         "Maximum number of cached incremental fetch sessions.";
     Node MEMORY_BUDGET_BYTES = "chronik.memory.budget.bytes": usize = long(0, MAX).default("0"),
         "Memory limit for client requests and responses, in bytes; consumer groups get a separate limit of the same \
-         size, and connections one of half that. 0 means 256 MiB or a quarter of the memory, whichever is smaller, \
-         and lets connections also take a sixteenth of the memory above 1 GiB.";
+         size, connections one of half that, and produce requests over HTTP one of a quarter. 0 means 256 MiB or a \
+         quarter of the memory, whichever is smaller, and lets connections also take a sixteenth of the memory above \
+         1 GiB.";
     Node PRODUCE_PIPELINE_MAX = "chronik.produce.pipeline.max": usize = int(1, 1000).default("256"),
         "Maximum number of in-flight produce requests per connection. They are also limited to 8 MiB together, or \
          less with a small memory budget.";

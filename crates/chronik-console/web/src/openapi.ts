@@ -4,6 +4,7 @@ import { backup, deletedTopic } from "./openapi/backup";
 import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
 import { clientUsage, events, finding } from "./openapi/diagnostics";
 import { operationRoutes } from "./openapi/operations";
+import { producePaths } from "./openapi/produce";
 import { backupWarning, ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
 import { signOnRoutes } from "./openapi/single-sign-on";
 import { tableColumns, tables } from "./openapi/tables";
@@ -1000,7 +1001,7 @@ export function document(): object {
     },
     servers: [{ url: "/api/v1" }],
     security: [{}, { basic: [] }, { bearer: [] }, { session: [] }],
-    paths,
+    paths: { ...paths, ...producePaths },
     components: {
       responses: { error: { description: "Failure", content: json(error) } },
       securitySchemes: {

@@ -188,7 +188,7 @@ test("a consumer that is stuck in one partition leads to the record at which it 
 test("a share group's page shows its dead-letter topic, its redeliveries and its settings", async () => {
   const settings = ["share.auto.offset.reset=earliest", "errors.deadletterqueue.topic.name=orders.dead-letter"];
   await cluster.command("config", "set", "--group", "packers", ...settings);
-  await cluster.command("consume", "orders", "--share-group", "packers", "--count", "3");
+  await cluster.command("consume", "orders", "--share-group", "packers", "--commit", "--count", "3");
   await tab.go("groups/packers");
   await tab.sees(/cannot write its dead letters: the topic orders.dead-letter does not begin with dlq/);
   await tab.sees("of 3 deliveries");
@@ -206,7 +206,7 @@ test("a share group's page shows its dead-letter topic, its redeliveries and its
 
 test("a direction override in a name is shown as an escape", async () => {
   const name = "left\u202eright";
-  await cluster.command("consume", "orders", "--group", name, "--from-beginning", "--count", "1");
+  await cluster.command("consume", "orders", "--group", name, "--commit", "--from-beginning", "--count", "1");
   for (const path of ["groups", `groups/${encodeURIComponent(name)}`]) {
     await tab.go(path);
     await tab.sees("left\\u{202e}right");

@@ -30,6 +30,17 @@ impl Encoders<'_> {
     }
 }
 
+/// Encodes a key that is given as text outside of JSON. The text is JSON, except that a string needs no quotes.
+pub fn encode_key(encode: &Encode<'_>, text: &str) -> Result<Vec<u8>, String> {
+    encode(text).or_else(|reason| {
+        if text.trim_start().starts_with(['{', '[', '"']) {
+            Err(reason)
+        } else {
+            encode(&serde_json::Value::from(text).to_string())
+        }
+    })
+}
+
 /// The members of a line that describe either its key or its value.
 pub(super) struct Part<'a> {
     pub(super) name: &'static str,

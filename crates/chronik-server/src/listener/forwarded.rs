@@ -14,10 +14,12 @@ mod reports;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::sync::Mutex;
 use chronik_io::task;
+use chronik_protocol::ApiKey;
 use chronik_security::audit::Caller;
 use chronik_security::quota::Mute;
 use chronik_types::codec::{DecodeError, Reader, Writer};
@@ -33,6 +35,9 @@ use crate::services::Services;
 const VERSION: u8 = 0;
 /// The size prefix of a Kafka frame.
 const SIZE_BYTES: usize = 4;
+/// The longest that a quota delays the response to a Produce request. A caller that timed out would report stored
+/// records as failed. The response has the whole throttle time, for the caller to apply to its next request.
+const PRODUCE_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// A request from the console to a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -236,6 +241,7 @@ pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes,
 async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, AnyError> {
     let frame = Frame::charged(bytes, &node.budgets.requests, node.config.request_bytes_max);
     let frame = frame.await.map_err(|end| end.to_string())?;
+    let is_produce = frame.api_key == ApiKey::Produce as i16;
     let connection = Arc::new(ConnectionInfo {
         allowed_topics: Mutex::default(),
         steering: Default::default(),
@@ -261,6 +267,8 @@ async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result
     // Apply a quota by delaying this response. On a real connection, the node would mute the connection instead, to
     // delay the next request. Here there is no next request.
     if let Some(until) = connection.mute.until() {
+        let latest = is_produce.then(|| node.env.clock.now() + PRODUCE_DELAY_MAX);
+        let until = latest.map_or(until, |latest| latest.min(until));
         node.env.clock.sleep_until(until).await;
     }
     Ok(response.slice(SIZE_BYTES..))

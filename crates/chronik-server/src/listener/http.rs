@@ -1,8 +1,9 @@
 //! The HTTP listener: `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics`, `/groups` and `/iceberg`.
 //!
 //! The listener opens before anything else, so that a long recovery does not look like a dead process. `login`
-//! authenticates and authorizes clients. All other paths go to the console, if there is one.
+//! authenticates and authorizes clients. All other paths go to the console, which also serves produce requests.
 
+mod body;
 mod connections;
 mod follower_lag;
 pub(crate) mod gateway;
@@ -32,7 +33,7 @@ use chronik_security::tls::TlsListener;
 use chronik_settings::{Endpoint, NodeConfig};
 use serde_json::Value;
 
-use self::connections::{Reuse, Tls};
+use self::connections::Tls;
 use self::gateway::{Console, Gateway};
 use self::login::Viewer;
 use crate::broker::Broker;
@@ -272,7 +273,7 @@ pub(crate) async fn serve(
         ),
         tls => (Tls::required_if(tls), router),
     };
-    let accept = connections::accept(listener, tls, router, Reuse::Never);
+    let accept = connections::accept(listener, tls, router, login::is_produce);
     tasks.spawn("http listener", accept);
     Ok(address)
 }

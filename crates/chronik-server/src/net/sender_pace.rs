@@ -17,27 +17,27 @@ const FILL_TIME: Duration = Duration::from_secs(30);
 
 /// The pace of one request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SenderPace {
+pub(crate) struct SenderPace {
     deadline: Instant,
 }
 
 impl SenderPace {
     /// Sets the first deadline for a request that has just begun, or has just been granted more memory.
-    pub(super) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             deadline: now + GRACE,
         }
     }
 
     /// Extends the deadline after `bytes` have arrived in a buffer of `capacity` bytes.
-    pub(super) fn received(&mut self, now: Instant, bytes: usize, capacity: usize) {
+    pub(crate) fn received(&mut self, now: Instant, bytes: usize, capacity: usize) {
         let nanos = FILL_TIME.as_nanos() * bytes as u128 / capacity.max(1) as u128;
         let earned = u64::try_from(nanos).map_or(GRACE, Duration::from_nanos);
         self.deadline = (self.deadline.max(now) + earned.min(GRACE)).min(now + GRACE);
     }
 
     /// The time at which the sender becomes overdue unless more bytes arrive.
-    pub(super) const fn deadline(self) -> Instant {
+    pub(crate) const fn deadline(self) -> Instant {
         self.deadline
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Budgets {
 }
 
 /// Divides the budget into sixteenths: six for requests, two for codecs, five for responses, and three for fetch
-/// sessions and unread responses.
+/// sessions and unread responses. Produce requests over HTTP get four more.
 pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
     let total = config.memory_budget();
     let part = total / 16;
@@ -35,6 +35,7 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
     Budgets {
         clients: ClientBudgets {
             requests: RequestBudget::new(env.clone(), part * 6),
+            http_bodies: RequestBudget::new(env.clone(), part * 4),
             replies: Budget::new(part * 5),
             connection_slots: ConnectionSlots::new(
                 total / 2 + spare / 16,

@@ -9,6 +9,9 @@ use super::request_budget::RequestBudget;
 /// The limits on the resources that a node uses for client connections. Each purpose has its own limit.
 pub(crate) struct ClientBudgets {
     pub(crate) requests: RequestBudget,
+    /// The bodies of produce requests over HTTP. They hold their memory while their batches wait for `requests`, so one
+    /// pool for both could deadlock.
+    pub(crate) http_bodies: RequestBudget,
     pub(crate) replies: Budget,
     /// Fetch sessions, and responses that clients leave unread.
     pub(crate) connections: Budget,

@@ -106,7 +106,7 @@ async fn serve(
     let plugins = Plugins {
         proxies: chronik_cli::proxies(),
         events: Arc::clone(&levels.events),
-        console: crate::console::of(&config, is_dev),
+        console: Some(crate::console::of(&config, is_dev)),
         registry: Some(Arc::new(crate::registry::Registry)),
         store: config.remote_url.as_ref().map(open),
         tables: crate::tables::of(&env, &config),

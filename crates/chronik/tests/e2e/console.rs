@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod incidents;
+mod produce;
 mod records;
 mod schemas;
 mod sessions;

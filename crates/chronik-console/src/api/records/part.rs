@@ -1,6 +1,5 @@
 //! The key or value of a record to produce: bytes, or JSON that a subject's schema encodes.
 
-use axum::http::StatusCode;
 use bytes::Bytes;
 use chronik_io::task::blocking;
 use chronik_registry_client::Encoder;
@@ -50,9 +49,6 @@ pub(super) async fn encode(
     let encoder = Box::pin(encoder).await?;
     let bytes = blocking(move || encoder.encode(&given.json))
         .await
-        .map_err(|cause| {
-            let text = format!("the {name} cannot be encoded: {cause}");
-            ApiError::new(StatusCode::BAD_REQUEST, "SCHEMA_MISMATCH", text)
-        })?;
+        .map_err(|cause| ApiError::mismatch(name, &cause))?;
     Ok(Some(bytes.into()))
 }

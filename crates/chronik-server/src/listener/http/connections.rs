@@ -1,20 +1,21 @@
 //! The HTTP listener's connections: limited in number, in memory and in time. Upholds invariant I14.
 //!
-//! A connection serves one request, except that connections to the schema registry are kept alive. At the connection
-//! limit, a new connection replaces the oldest one, so that stalled clients cannot make a health check fail.
-//! Connections that have no request in progress are closed first.
+//! A connection stays open after a produce request or a request to the schema registry, and is closed after a page. At
+//! the connection limit, a new connection replaces the oldest one, so that stalled clients cannot make a health check
+//! fail. Connections that have no request in progress are closed first.
 
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, StatusCode};
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
+use chronik_io::sync::Mutex;
 use chronik_io::task;
 use chronik_security::tls::TlsListener;
 use chronik_settings::HTTP_LISTENER;
@@ -25,6 +26,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::login::Client;
@@ -35,22 +37,47 @@ pub(super) const USE_HTTPS: &str =
     "this port uses HTTPS: write https:// in the address, or give `chronik health` --tls-ca FILE\n";
 const UNMAPPED_CERTIFICATE: &str =
     "no rule of ssl.principal.mapping.rules matches the client's certificate";
-const CONNECTIONS_MAX: usize = 128;
-const KEPT_CONNECTIONS_MAX: usize = 1024;
+/// The limit on connections, unless the limit on open files is low.
+const CONNECTIONS_MAX: usize = 1024;
+/// The limit on pages in progress, whose responses can be large.
+const PAGES_MAX: usize = 128;
 /// The size limit of a request's line and headers.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// The time limit for a client to send the request line and headers.
+/// The time limit for a client to send the line and the headers of its first request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time limit for a whole exchange, until the client has read the response.
+/// The time limit for a page, until the client has read it. A connection that is kept alive is closed once it has been
+/// idle for this long. A busy one that is older is closed after its next response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether a connection serves further requests.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reuse {
-    Never,
-    /// The connection is closed once it has been idle for [`CONNECTION_TIMEOUT`]. A busy connection that is older than
-    /// this timeout is closed after its next response.
-    KeepAlive,
+/// Whether a connection is kept alive after a request for this path. Any other request is for a page.
+pub(super) type KeepsAlive = fn(&str) -> bool;
+
+/// What a connection is doing.
+#[derive(Default)]
+struct Activity {
+    has_begun: AtomicBool,
+    has_request: AtomicBool,
+    was_kept_alive: AtomicBool,
+    is_old: AtomicBool,
+    /// Notified when a newer page takes this connection's slot.
+    replaced: Notify,
+}
+
+/// The connections that serve a page, the oldest first.
+#[derive(Clone, Default)]
+struct PageSlots(Arc<Mutex<VecDeque<Weak<Activity>>>>);
+
+impl PageSlots {
+    fn take(&self, activity: &Arc<Activity>) {
+        let mut slots = self.0.lock();
+        slots.retain(|slot| slot.strong_count() > 0);
+        if slots.len() >= PAGES_MAX
+            && let Some(oldest) = slots.pop_front().and_then(|slot| slot.upgrade())
+        {
+            oldest.replaced.notify_one();
+        }
+        slots.push_back(Arc::downgrade(activity));
+    }
 }
 
 /// Whether a listener's clients use TLS.
@@ -71,7 +98,7 @@ impl Tls {
 /// An open connection; closed when dropped.
 struct Connection {
     task: JoinHandle<()>,
-    has_request: Arc<AtomicBool>,
+    activity: Weak<Activity>,
 }
 
 impl Drop for Connection {
@@ -81,11 +108,14 @@ impl Drop for Connection {
 }
 
 /// Accepts and serves connections until it is aborted.
-pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reuse: Reuse) {
-    let connections_max = match reuse {
-        Reuse::Never => CONNECTIONS_MAX,
-        Reuse::KeepAlive => KEPT_CONNECTIONS_MAX,
-    };
+pub(super) async fn accept(
+    listener: TcpListener,
+    tls: Tls,
+    router: Router,
+    keeps_alive: KeepsAlive,
+) {
+    let connections_max = (chronik_io::open_files_max() / 8).clamp(PAGES_MAX, CONNECTIONS_MAX);
+    let slots = PageSlots::default();
     let mut open: VecDeque<Connection> = VecDeque::new();
     loop {
         let (socket, peer) = match listener.accept().await {
@@ -103,15 +133,18 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
         };
         open.retain(|connection| !connection.task.is_finished());
         if open.len() >= connections_max {
-            let is_silent =
-                |connection: &Connection| !connection.has_request.load(Ordering::Relaxed);
+            let is_silent = |connection: &Connection| {
+                let activity = connection.activity.upgrade();
+                activity.is_none_or(|activity| !activity.has_request.load(Ordering::Relaxed))
+            };
             let oldest = open.iter().position(is_silent).unwrap_or(0);
             open.remove(oldest);
         }
-        let has_request = Arc::new(AtomicBool::new(false));
+        let activity = Arc::<Activity>::default();
+        let observed = Arc::downgrade(&activity);
         let tls = tls.clone();
         let router = router.clone();
-        let flag = Arc::clone(&has_request);
+        let slots = slots.clone();
         let served = async move {
             let _ = socket.set_nodelay(true);
             let (mut read, write) = socket.into_split();
@@ -125,7 +158,8 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
             if requires_tls && first[0].is_ascii_uppercase() {
                 log_failed_handshake(peer, EXPECTED_TLS);
                 let refusal = Router::new().fallback(async || (StatusCode::BAD_REQUEST, USE_HTTPS));
-                return serve(tokio::io::join(read, write), refusal, flag, Reuse::Never).await;
+                let socket = tokio::io::join(read, write);
+                return serve(socket, refusal, activity, (|_| false, slots)).await;
             }
             let is_plain = !requires_tls && !looks_like_tls(&first);
             let Some(halves) = establish((read, write), tls, is_plain).await else {
@@ -135,14 +169,15 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
                 Ok((read, write, certificate)) => {
                     let client = Client::new(peer, !is_plain, certificate);
                     let router = router.layer(Extension(client));
-                    serve(tokio::io::join(read, write), router, flag, reuse).await;
+                    let socket = tokio::io::join(read, write);
+                    serve(socket, router, activity, (keeps_alive, slots)).await;
                 }
                 Err(error) => log_failed_handshake(peer, &error.to_string()),
             }
         };
         open.push_back(Connection {
             task: task::spawn_isolated(served, || ()),
-            has_request,
+            activity: observed,
         });
         // Yield so that the new connection can read its request. Until it has a request, a burst of further connections
         // could get it closed at the connection limit.
@@ -195,27 +230,35 @@ async fn establish<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 async fn serve(
     socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
-    has_request: Arc<AtomicBool>,
-    reuse: Reuse,
+    activity: Arc<Activity>,
+    (keeps_alive, slots): (KeepsAlive, PageSlots),
 ) {
-    let is_kept = reuse == Reuse::KeepAlive;
-    let head_timeout = match reuse {
-        Reuse::Never => REQUEST_TIMEOUT,
-        Reuse::KeepAlive => CONNECTION_TIMEOUT,
-    };
-    let is_old = Arc::new(AtomicBool::new(false));
-    let must_close = Arc::clone(&is_old);
-    let pages = TowerToHyperService::new(router);
+    let routes = TowerToHyperService::new(router);
+    let shared = Arc::clone(&activity);
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
-        has_request.store(true, Ordering::Relaxed);
-        let response = pages.call(request);
-        let has_request = Arc::clone(&has_request);
-        let must_close = Arc::clone(&must_close);
+        let activity = Arc::clone(&shared);
+        let is_kept = keeps_alive(request.uri().path());
+        activity.has_begun.store(true, Ordering::Relaxed);
+        activity.has_request.store(true, Ordering::Relaxed);
+        activity.was_kept_alive.fetch_or(is_kept, Ordering::Relaxed);
+        if !is_kept {
+            slots.take(&activity);
+        }
+        let response = routes.call(request);
+        let slots = slots.clone();
         async move {
             let mut response = response.await;
-            has_request.store(!is_kept, Ordering::Relaxed);
+            // A route closes the connection after a large response, which then counts as a page.
+            if is_kept
+                && response
+                    .as_ref()
+                    .is_ok_and(|response| response.headers().contains_key(CONNECTION))
+            {
+                slots.take(&activity);
+            }
+            activity.has_request.store(!is_kept, Ordering::Relaxed);
             if let Ok(response) = &mut response
-                && must_close.load(Ordering::Relaxed)
+                && (!is_kept || activity.is_old.load(Ordering::Relaxed))
             {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
@@ -224,22 +267,36 @@ async fn serve(
         }
     });
     let connection = http1::Builder::new()
-        .keep_alive(is_kept)
         // With vectored writes, hyper keeps the original response body until it is sent, instead of copying the body.
         // The body therefore stays charged to the console's memory budget until it is sent.
         .writev(true)
         .max_buf_size(REQUEST_BYTES_MAX)
         .timer(TokioTimer::new())
-        .header_read_timeout(head_timeout)
+        .header_read_timeout(CONNECTION_TIMEOUT)
         .serve_connection(TokioIo::new(socket), service);
-    // The result is ignored, because a client's failure or timeout concerns only that client.
-    let mut connection = std::pin::pin!(connection);
-    let ended = tokio::time::timeout(CONNECTION_TIMEOUT, &mut connection).await;
-    if ended.is_err() && is_kept {
-        // Closing the connection now could cut off a request in flight, so the next response carries `Connection:
-        // close` instead.
-        is_old.store(true, Ordering::Relaxed);
-        let _ = tokio::time::timeout(CONNECTION_TIMEOUT * 2, connection).await;
+    tokio::select! {
+        biased;
+        // The result is ignored, because a client's failure concerns only that client.
+        _ = connection => {}
+        () = activity.replaced.notified() => {}
+        () = activity.time_out() => {}
+    }
+}
+
+impl Activity {
+    /// Returns when the connection has timed out.
+    async fn time_out(&self) {
+        tokio::time::sleep(REQUEST_TIMEOUT).await;
+        if !self.has_begun.load(Ordering::Relaxed) {
+            return;
+        }
+        tokio::time::sleep(CONNECTION_TIMEOUT - REQUEST_TIMEOUT).await;
+        if self.was_kept_alive.load(Ordering::Relaxed) {
+            // Closing the connection now could cut off a request in flight, so the next response carries `Connection:
+            // close` instead.
+            self.is_old.store(true, Ordering::Relaxed);
+            tokio::time::sleep(CONNECTION_TIMEOUT * 2).await;
+        }
     }
 }
 
@@ -259,10 +316,29 @@ mod tests {
         ] {
             let (mut client, server) = tokio::io::duplex(1024);
             client.write_all(sent.as_bytes()).await.unwrap();
-            let mut served = Box::pin(serve(server, router.clone(), Arc::default(), Reuse::Never));
+            let pages: (KeepsAlive, _) = (|_| false, PageSlots::default());
+            let mut served = Box::pin(serve(server, router.clone(), Arc::default(), pages));
             let early = tokio::time::timeout(limit / 2, &mut served).await;
             assert!(early.is_err(), "{sent}");
             assert!(tokio::time::timeout(limit, served).await.is_ok(), "{sent}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_page_too_many_closes_the_oldest_page_and_no_connection_that_is_kept_alive() {
+        let router = Router::new().fallback(async || "x".repeat(1 << 12));
+        let slots = PageSlots::default();
+        let mut open = Vec::new();
+        for path in ["/kept"].into_iter().chain(["/page"; PAGES_MAX + 1]) {
+            let (mut client, server) = tokio::io::duplex(1024);
+            let request = format!("GET {path} HTTP/1.1\r\n\r\n");
+            client.write_all(request.as_bytes()).await.unwrap();
+            let pages: (KeepsAlive, _) = (|path| path == "/kept", slots.clone());
+            let served = task::spawn(serve(server, router.clone(), Arc::default(), pages));
+            open.push((client, served));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let closed = (0..open.len()).filter(|index| open[*index].1.is_finished());
+        assert_eq!(closed.collect::<Vec<_>>(), [1]);
     }
 }

@@ -4,6 +4,7 @@
 //! the user's principal and address. Out of scope: the console itself, which the binary supplies; the simulation runs
 //! without it.
 
+mod produce;
 mod single_sign_on;
 
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ use chronik_types::{AnyError, CollectBTree, NodeId, Principal};
 
 use super::super::sessions::{self, Refusal, Token};
 use super::Pages;
-use super::login::{Client, NEEDS_HTTPS, log_in};
+use super::login::{Client, NEEDS_HTTPS};
 use crate::broker::CONSOLE_LISTENER;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
@@ -156,7 +157,7 @@ impl Gateway {
             (Some(_), _) if !client.may_send_secret(node) => {
                 return Err(LoginError::SignOnRefused(NEEDS_HTTPS.to_owned()));
             }
-            (Some(header), _) => match Box::pin(log_in(node, client, header)).await {
+            (Some(header), _) => match client.log_in_once(node, header).await {
                 Ok(identity) => identity,
                 Err(failure @ Failure::Unavailable(_)) => {
                     return Err(LoginError::Unavailable(failure.to_string()));

@@ -32,7 +32,7 @@ use crate::broker::authentication::Attempt;
 use crate::services::Services;
 
 /// The name of this listener in the audit log and in metrics.
-const LISTENER: &str = "http";
+pub(super) const LISTENER: &str = "http";
 /// The routes that need no login.
 pub(super) const PROBES: [&str; 4] = ["livez", "readyz", "can-restart", "caught-up"];
 
@@ -85,7 +85,7 @@ impl Client {
         &self,
         node: &Arc<Broker>,
         header: &HeaderValue,
-    ) -> Result<Principal, Failure> {
+    ) -> Result<Identity, Failure> {
         let credentials = node.image().credentials().clone();
         let now = node.env.clock.wall();
         if let Some(login) = &*self.login.lock()
@@ -93,16 +93,15 @@ impl Client {
             && login.credentials.is_shared_with(&credentials)
             && login.identity.expiry.is_none_or(|expiry| now < expiry)
         {
-            return Ok(login.identity.principal.clone());
+            return Ok(login.identity.clone());
         }
         let identity = Box::pin(log_in(node, self, header)).await?;
-        let principal = identity.principal.clone();
         *self.login.lock() = Some(Login {
             header: header.clone(),
-            identity,
+            identity: identity.clone(),
             credentials,
         });
-        Ok(principal)
+        Ok(identity)
     }
 
     /// Whether the node accepts a password or a token on this connection.
@@ -188,16 +187,16 @@ impl Viewer {
     }
 }
 
-/// Rejects requests for `/groups`, the Iceberg catalog and the console's API if `max.connections.per.ip` is 0 for the
-/// client's address. Operators use that setting as an allow list of Kafka clients. Health probes and metrics are
-/// exempt, because monitoring systems would not be on such a list.
+/// Rejects produce requests, and requests for `/groups`, the Iceberg catalog and the console's API, if
+/// `max.connections.per.ip` is 0 for the client's address. Operators use that setting as an allow list of Kafka
+/// clients. Health probes and metrics are exempt, because monitoring systems would not be on such a list.
 pub(super) async fn check_address(
     State(pages): State<Pages>,
     request: Request,
     next: Next,
 ) -> Response {
     let is_excluded = |(node, client): (&Arc<Services>, &Client)| client.is_excluded(node);
-    if matches!(route(&request), "groups" | "api" | "iceberg")
+    if (matches!(route(&request), "groups" | "api" | "iceberg") || is_produce(request.uri().path()))
         && pages
             .node
             .get()
@@ -208,6 +207,11 @@ pub(super) async fn check_address(
         return (StatusCode::FORBIDDEN, text).into_response();
     }
     next.run(request).await
+}
+
+/// Whether a path may be that of a produce request.
+pub(super) fn is_produce(path: &str) -> bool {
+    matches!(path.split('/').nth(1), Some("topics" | "v3" | "kafka"))
 }
 
 /// The first segment of the path.

@@ -23,7 +23,7 @@ use chronik_types::Principal;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::connections::{self, Reuse, Tls};
+use super::connections::{self, Tls};
 use super::login::{self, Client};
 use crate::broker::Broker;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
@@ -75,7 +75,7 @@ pub(crate) async fn serve(
         Some(tls) if config.sasl.is_registry_anonymous => Tls::Optional(tls),
         tls => Tls::required_if(tls),
     };
-    let accept = connections::accept(socket, tls, router, Reuse::KeepAlive);
+    let accept = connections::accept(socket, tls, router, |_| true);
     tasks.spawn("registry listener", accept);
     Ok(address)
 }
@@ -166,7 +166,7 @@ async fn identify(
         client.certificate_login(node),
     ) {
         (Some(header), _) => match client.log_in_once(node, header).await {
-            Ok(principal) => Ok(principal),
+            Ok(identity) => Ok(identity.principal),
             Err(Failure::Unavailable(_)) => Err(unavailable("The node cannot check the login now")),
             Err(_) => Err(unauthorized("The credentials are not valid")),
         },

@@ -66,13 +66,14 @@ fn a_burst_of_connections_fits_into_the_listen_backlog() {
 
 #[test]
 fn stalled_http_clients_are_disconnected_to_admit_a_health_check() {
+    raise_open_files();
     let dir = data_dir();
     let node = Node::start(dir.path());
-    let stalled: Vec<TcpStream> = (0..200).map(|_| connect(&node.http)).collect();
+    let stalled: Vec<TcpStream> = (0..1100).map(|_| connect(&node.http)).collect();
     assert!(node.get("/livez").starts_with("HTTP/1.1 200"));
     assert_eq!((&stalled[0]).read(&mut [0]).unwrap(), 0);
     // Send the request before the request timeout closes all the stalled connections.
-    let mut newest = &stalled[199];
+    let mut newest = &stalled[1099];
     newest.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
     let mut response = String::new();
     newest.read_to_string(&mut response).unwrap();
