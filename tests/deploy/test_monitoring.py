@@ -38,7 +38,7 @@ class Monitoring(Case):
         stores = [f"--set=chronik.{kind}.url=file://{self.dir}/{kind}" for kind in ["remote", "table"]]
         node = self.spawn(chronik, "start", "--dev", *stores, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.round_trip(chronik)
-        run(chronik, "consume", "greetings", "-g", "g", "--from-beginning", "-e")
+        run(chronik, "consume", "greetings", "-g", "g", "--commit", "--from-beginning", "-e")
         run(chronik, "topic", "create", "greetings", "--if-not-exists")
         run(chronik, "topic", "alter", "greetings", "--config", "chronik.table=append")
         config = {

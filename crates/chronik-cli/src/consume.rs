@@ -10,7 +10,7 @@ mod member;
 mod printer;
 mod search_progress;
 pub(crate) mod selection;
-mod share;
+pub(crate) mod share;
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -24,6 +24,7 @@ use chronik_io::{Clock, ExitCode};
 use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId, Timestamp};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, ArgMatches, Command, value_parser};
+use rustix::fs::FileType;
 
 use self::member::Member;
 use self::printer::Printer;
@@ -54,6 +55,12 @@ struct Options {
     /// released. A new group starts at the latest offset unless its share.auto.offset.reset is set
     #[arg(long, value_name = "GROUP", value_parser = NonEmptyStringValueParser::new(), conflicts_with = "group")]
     share_group: Option<String>,
+    /// In a group, commit what is printed even if standard output is a pipe, whose reader may fail to handle it
+    #[arg(long, requires = "member")]
+    commit: bool,
+    /// With --group, read from the group's offsets and leave them as they are
+    #[arg(long, requires = "group", conflicts_with_all = ["commit", "share_group"])]
+    no_commit: bool,
     /// Start at the earliest offset
     #[arg(long)]
     from_beginning: bool,
@@ -166,6 +173,7 @@ pub(crate) fn command() -> Command {
         )
         .args(args_of::<Options>())
         .arg(partitions::option("Consume only these partitions of each topic; repeatable"))
+        .group(ArgGroup::new("member").args(["group", "share_group"]))
         .group(ArgGroup::new("start")
         .args(["from_beginning", "offset", "from", "last"]))
         .arg(
@@ -215,6 +223,7 @@ pub(crate) fn parse_offset(text: &str) -> Result<Position, String> {
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
     let now = Clock::real().wall().as_millis();
     let plan = Plan::new(args, now).map_err(|text| Failure::new(ExitCode::Usage, text))?;
+    check_pipe(&parsed(args))?;
     if plan.start == Start::Latest
         && plan.stop == Stop::HighWatermark
         && parsed::<Options>(args).group.is_none()
@@ -224,6 +233,24 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         );
     }
     cluster::run(consume(args, plan))
+}
+
+/// Refuses to commit by default what has only been written to a pipe. The reader may fail, and the group would then
+/// never get those records again.
+fn check_pipe(options: &Options) -> Outcome {
+    let kind =
+        rustix::fs::fstat(std::io::stdout()).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    let is_pipe = matches!(kind, Ok(FileType::Fifo | FileType::Socket));
+    let choices = match (&options.group, &options.share_group) {
+        _ if !is_pipe || options.commit || options.no_commit => return Ok(()),
+        (None, None) => return Ok(()),
+        (Some(_), _) => "--commit to commit what is printed anyway, or --no-commit",
+        (None, Some(_)) => "--commit to accept what is printed anyway",
+    };
+    Err(crate::usage(format!(
+        "standard output is a pipe, and a group cannot know which records its reader has handled. Pass {choices}. \
+         `chronik work` runs a command or calls a URL for each record, and retries it"
+    )))
 }
 
 /// The range and the number of records to read.
@@ -237,6 +264,8 @@ struct Plan {
     stop: Stop,
     count: Option<u64>,
     timeout: Option<Duration>,
+    /// Whether a consumer group's offsets follow what is printed.
+    commits: bool,
 }
 
 impl Plan {
@@ -286,6 +315,7 @@ impl Plan {
             stop,
             count,
             timeout,
+            commits: !flags.no_commit,
         })
     }
 }

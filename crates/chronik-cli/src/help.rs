@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Work with records",
         &[
-            "topic", "produce", "consume", "group", "schema", "table", "txn",
+            "topic", "produce", "consume", "work", "group", "schema", "table", "txn",
         ],
     ),
     (

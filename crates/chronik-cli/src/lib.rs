@@ -63,6 +63,7 @@ mod undo;
 mod user;
 mod verify;
 mod version;
+mod work;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -163,6 +164,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(topic::command())
         .subcommand(produce::command())
         .subcommand(consume::command())
+        .subcommand(work::command())
         .subcommand(schema::command())
         .subcommand(group::command())
         .subcommand(txn::command())
@@ -230,6 +232,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("topic", args)) => topic::run(args),
         Some(("produce", args)) => produce::run(args),
         Some(("consume", args)) => consume::run(args),
+        Some(("work", args)) => work::run(args),
         Some(("schema", args)) => schema::run(args),
         Some(("group", args)) => group::run(args),
         Some(("client", args)) => client::run(args),

@@ -33,6 +33,7 @@ A flag takes precedence over its variable.
 | Variable | Description |
 |---|---|
 | `CHRONIK_BOOTSTRAP` | Default for `--bootstrap`. |
+| `CHRONIK_WEBHOOK_SECRET` | The secrets with which `chronik work --post` signs its requests, separated by spaces. |
 | `CHRONIK_SASL_PASSWORD`, `CHRONIK_SASL_TOKEN`, `CHRONIK_SASL_CLIENT_SECRET` | The password of `--sasl-username`, \
 an OAuth access token, and the secret of `--sasl-client-id`. |
 | `CHRONIK_TLS_KEY_PASSWORD`, `CHRONIK_TLS_CA_PASSWORD` | The passwords of `--tls-cert` or `--tls-key`, and of a \
@@ -202,10 +203,13 @@ fn the_reference_page_lists_every_command_and_flag() {
 }
 
 #[test]
-fn every_command_has_json_unless_it_writes_a_script_or_a_page() {
+fn every_command_has_json_unless_it_prints_a_script_a_page_or_the_output_of_jobs() {
     let root = super::command(env!("CARGO_PKG_VERSION"));
     let mut commands = leaves(&root, "chronik");
     commands.retain(|(_, command)| command.get_arguments().all(|arg| arg.get_id() != "json"));
     let names: Vec<_> = commands.iter().map(|(path, _)| path.as_str()).collect();
-    assert_eq!(names, ["chronik completions", "chronik man"]);
+    assert_eq!(
+        names,
+        ["chronik work", "chronik completions", "chronik man"]
+    );
 }

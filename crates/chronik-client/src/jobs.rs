@@ -136,7 +136,8 @@ impl JobState {
                 } else {
                     ""
                 };
-                format!("{cause}{letter}")
+                let reason = failure.reason.map(|reason| format!(": {reason}"));
+                format!("{cause}{}{letter}", reason.unwrap_or_default())
             }
             Self::Done => "accepted, discarded, or before the group's start".to_owned(),
         }

@@ -68,7 +68,7 @@ pub use producer::{
 pub use security::{
     HostSigner, Sasl, ScramMechanism, Secret, Security, SecurityError, TokenError, TokenSource,
 };
-pub use share::{Acquire, ShareConsumer};
+pub use share::{Acquire, AcquiredJob, JobResult, ShareConsumer, ShareQueue};
 pub use transactional::{
     GroupMetadata, TransactionError, TransactionErrorKind, TransactionOptions,
     TransactionalProducer,

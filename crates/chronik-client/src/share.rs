@@ -7,10 +7,11 @@
 //! Guarantees: records are accepted only through [`ShareConsumer::accept`]. All other records that a
 //! poll returned are released.
 //! Each session has its own connection, so the broker releases the records of a dropped session.
-//! Out of scope: rejecting records, renewing locks, retrying acknowledgements.
+//! Out of scope: retrying acknowledgements, and jobs that finish one by one or need a longer lock (`queue`).
 
 mod acquired;
 mod heartbeat;
+mod queue;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,6 +28,7 @@ use chronik_types::{PartitionId, Uuid};
 use self::acquired::Acquired;
 use self::heartbeat::Heartbeat;
 pub(crate) use self::heartbeat::new_member_id;
+pub use self::queue::{AcquiredJob, JobResult, ShareQueue};
 use self::session::{InFlightRequest, Session};
 use crate::backoff::Retry;
 use crate::{Client, ClientError, FetchedRecord};

@@ -5,7 +5,8 @@
 //!
 //! ```text
 //! page   for each range, four zigzag varints: the distance from the end of the previous range or from the page's name,
-//!        the length, 8 * delivery count + flags, and the seconds since the previous range's failure or since 1970
+//!        the length, the state, and the seconds since the previous range's failure or since 1970
+//! state  2^18 * the code of the reason + 8 * delivery count + flags
 //! flags  1 rejected, 2 retrying, 4 needs a dead letter
 //! ```
 
@@ -13,7 +14,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::{pack_varints, unpack_varints};
+use crate::{FailureReason, pack_varints, unpack_varints};
+
+/// The position of the reason in the state, above the flags and the delivery count.
+const REASON_SHIFT: u32 = 18;
 
 /// How a job has failed, and what is still to be done about it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,6 +28,8 @@ pub struct Failure {
     pub at_seconds: i64,
     /// Whether a member rejected the job. Otherwise its last delivery attempt failed.
     pub is_rejected: bool,
+    /// Why the last attempt has failed, if the member has reported that.
+    pub reason: Option<FailureReason>,
     /// Whether the job is to be delivered again. It stays in its page until it is accepted or fails again.
     pub is_retrying: bool,
     /// Whether the job has yet to be written to the dead-letter topic.
@@ -125,10 +131,11 @@ impl FailedPage {
             let flags = i64::from(failure.is_rejected)
                 + 2 * i64::from(failure.is_retrying)
                 + 4 * i64::from(failure.needs_letter);
+            let reason = i64::from(FailureReason::code(failure.reason)) << REASON_SHIFT;
             let numbers = [
                 offsets.start - end,
                 offsets.end - offsets.start,
-                8 * i64::from(failure.count) + flags,
+                reason + 8 * i64::from(failure.count) + flags,
                 failure.at_seconds.wrapping_sub(seconds),
             ];
             (end, seconds) = (offsets.end, failure.at_seconds);
@@ -157,7 +164,10 @@ fn decode(name: i64, bytes: &[u8]) -> Option<Vec<FailedRange>> {
         end = start.checked_add(length)?;
         at_seconds = at_seconds.wrapping_add(seconds);
         let failure = Failure {
-            count: i16::try_from(state >> 3).ok()?,
+            count: i16::try_from((state % (1 << REASON_SHIFT)) >> 3)
+                .ok()
+                .filter(|count| *count >= 0)?,
+            reason: FailureReason::from_code(i16::try_from(state >> REASON_SHIFT).ok()?),
             at_seconds,
             is_rejected: state & 1 != 0,
             is_retrying: state & 2 != 0,

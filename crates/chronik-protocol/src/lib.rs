@@ -14,6 +14,7 @@ mod decoder;
 mod encoder;
 mod extension;
 mod failed_page;
+mod failure_reason;
 mod frame;
 #[allow(
     clippy::field_reassign_with_default,
@@ -38,6 +39,7 @@ pub use compression::{Codec, CodecDemand, CodecLimits, Compression};
 pub use decoder::{DecodeError, Decoder, Limits, Trailing};
 pub use encoder::{EncodeError, Encoder};
 pub use failed_page::{FailedCounts, FailedPage, FailedRange, Failure};
+pub use failure_reason::FailureReason;
 pub use frame::{
     HeaderError, RequestFrame, decode_request_header, decode_response, decode_response_header,
     encode_request, encode_response, encode_response_around,

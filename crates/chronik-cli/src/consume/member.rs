@@ -45,6 +45,7 @@ pub(super) struct Member {
     membership: Membership,
     start: Start,
     stop: Stop,
+    commits: bool,
     options: FetcherOptions,
     assignment: Option<Assignment>,
     /// The committed offset and the position of each partition when the previous assignment was revoked. If the
@@ -60,6 +61,7 @@ struct Assignment {
     partitions: Vec<(String, PartitionId)>,
     fetcher: Fetcher,
     committed: GroupOffsets,
+    commits: bool,
     /// The partition count of each topic at the time when this member, as the group leader, computed the assignment.
     counts: BTreeMap<String, usize>,
 }
@@ -100,6 +102,7 @@ impl Member {
             membership: Membership::new(group, membership),
             start: plan.start,
             stop: plan.stop,
+            commits: plan.commits,
             options,
             assignment: None,
             printed: BTreeMap::new(),
@@ -249,6 +252,7 @@ impl Member {
             fetcher: Fetcher::open(self.client.clone(), &ranges, self.options.clone()).await?,
             partitions,
             committed,
+            commits: self.commits,
             counts,
         })
     }
@@ -359,7 +363,7 @@ impl Assignment {
             (self.committed.get(key) != Some(&position)).then(|| (key.clone(), position))
         });
         let changed: GroupOffsets = positions.collect_btree();
-        if !changed.is_empty() {
+        if self.commits && !changed.is_empty() {
             membership
                 .commit(coordinator, self.generation, &changed)
                 .await?;

@@ -150,6 +150,14 @@ impl Selection {
         Ok(())
     }
 
+    /// Finds the registry, and decodes every record for the output.
+    pub(crate) async fn decode_all(&mut self, target: Target) -> Outcome {
+        let decoder = Decoder::new(target.registry.connect_beside(&target).await?);
+        self.decoder = Some(LazyDecoder::new(target, Some(Ok(decoder))));
+        self.prints_decoded = true;
+        Ok(())
+    }
+
     /// Lets filters and searches read the records decoded with their schemas, unless `--no-decode` is given.
     pub(crate) fn decode_for_matching(&mut self, args: &ArgMatches, target: Target) {
         let contents: Contents = parsed(args);
@@ -257,7 +265,7 @@ impl Selection {
     }
 
     /// The record as it is printed.
-    pub(super) fn view<'a>(
+    pub(crate) fn view<'a>(
         &self,
         record: &'a FetchedRecord,
         decodings: &'a Decodings,
@@ -297,12 +305,27 @@ impl Selection {
         if let Some(progress) = &self.progress {
             progress.finish();
         }
-        let missing = self.filter.missing_fields().join(", ");
-        if self.has_read && !missing.is_empty() {
+        if let Some(missing) = self.missing_fields().filter(|_| self.has_read) {
             note(&format!(
-                "note: no record that was read has the field {}",
-                printable(&missing)
+                "note: no record that was read has the field {missing}"
             ));
+        }
+    }
+
+    /// The filter's fields that no record has had, if there are any.
+    pub(crate) fn missing_fields(&self) -> Option<String> {
+        let missing = self.filter.missing_fields().join(", ");
+        (!missing.is_empty()).then(|| printable(&missing).into_owned())
+    }
+
+    /// For a caller that retries a record without its schema: the next record looks for the registry again if that has
+    /// failed, and no note says that bytes are read instead.
+    pub(crate) fn reconnect_decoder(&mut self) {
+        if let Some(decoder) = &mut self.decoder {
+            if matches!(decoder.connected.get(), Some(Err(_))) {
+                *decoder = LazyDecoder::new(decoder.target.clone(), None);
+            }
+            decoder.failure_note.call_once(|| {});
         }
     }
 }

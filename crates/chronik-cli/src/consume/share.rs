@@ -52,7 +52,7 @@ impl ShareMember {
             if let Some(error) = self.consumer.take_acknowledgement_error() {
                 note(&format!("chronik: warning: {}", not_acknowledged(&error)));
             }
-            for record in polled.map_err(|error| self.explain(error))? {
+            for record in polled.map_err(|error| explain_to_member(error, &self.group))? {
                 if !printer.is_done() {
                     // Count the record before printing it. If `print` is cancelled, the final flush still prints the
                     // record, so it must be accepted too.
@@ -74,24 +74,24 @@ impl ShareMember {
         let closed = self.consumer.close(CLOSE_TIMEOUT).await;
         closed.map_err(|error| failure(not_acknowledged(&error)))
     }
+}
 
-    fn explain(&self, error: ClientError) -> Failure {
-        if let Some(advice) = advice::explain_to_member(&error, &self.group) {
-            return failure(advice);
+/// Turns the error of a share group's member into a failure that says what to do.
+pub(crate) fn explain_to_member(error: ClientError, group: &str) -> Failure {
+    if let Some(advice) = advice::explain_to_member(&error, group) {
+        return failure(advice);
+    }
+    match (error.code(), error.root()) {
+        (Some(ErrorCode::GroupIdNotFound), _) => failure(format!(
+            "group {group} exists and is not a share group: use another name, or --group for a consumer group"
+        )),
+        (Some(ErrorCode::UnsupportedVersion), _) | (_, ClientError::Version { .. }) => {
+            failure(format!(
+                "share groups are not enabled in this cluster; they need the feature share.version: {}",
+                words(&error)
+            ))
         }
-        match (error.code(), error.root()) {
-            (Some(ErrorCode::GroupIdNotFound), _) => failure(format!(
-                "group {} exists and is not a share group: use another name, or --group for a consumer group",
-                self.group
-            )),
-            (Some(ErrorCode::UnsupportedVersion), _) | (_, ClientError::Version { .. }) => {
-                failure(format!(
-                    "share groups are not enabled in this cluster; they need the feature share.version: {}",
-                    words(&error)
-                ))
-            }
-            _ => explain(error),
-        }
+        _ => explain(error),
     }
 }
 

@@ -18,10 +18,14 @@ use crate::fetcher::check_crc;
 use crate::{ClientError, FetchedRecord};
 
 const GAP: i8 = 0;
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
+pub(super) const RENEW: i8 = 4;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+
+/// The acknowledgements of a request.
+pub(super) type Batches = BTreeMap<Key, Vec<AcknowledgementBatch>>;
 
 #[derive(Default)]
 pub(super) struct Acquired {
@@ -106,12 +110,18 @@ impl Acquired {
         self.runs.is_empty()
     }
 
+    /// The acquired offsets that have no record.
+    pub(super) fn gaps(&self) -> impl Iterator<Item = i64> {
+        let gaps = self.runs.iter().filter(|run| run.is_gap);
+        gaps.flat_map(|run| run.offsets.clone())
+    }
+
     pub(super) fn is_within(&self, partitions: &BTreeSet<Key>) -> bool {
         self.runs.iter().all(|run| partitions.contains(&run.key))
     }
 
     /// Builds the acknowledgement batches, which cover every acquired offset once.
-    pub(super) fn acknowledgements(&self) -> BTreeMap<Key, Vec<AcknowledgementBatch>> {
+    pub(super) fn acknowledgements(&self) -> Batches {
         let mut batches = BTreeMap::<Key, Vec<_>>::new();
         let mut accepted = i64::try_from(self.accepted).unwrap_or(i64::MAX);
         for run in &self.runs {
@@ -131,6 +141,7 @@ impl Acquired {
                         first_offset: offsets.start,
                         last_offset: offsets.end - 1,
                         acknowledge_types: vec![kind],
+                        ..AcknowledgementBatch::default()
                     };
                     batches.entry(run.key).or_default().push(batch);
                 }

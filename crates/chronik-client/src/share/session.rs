@@ -4,6 +4,7 @@
 //! response arrives. After a failed request, the session and its connection are dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
@@ -14,16 +15,24 @@ use chronik_protocol::generated::{
 };
 use chronik_types::Uuid;
 
-use super::acquired::Acquired;
+use super::acquired::{Acquired, Batches, RENEW};
 use super::{Acquire, Identity, Key};
 use crate::{Client, ClientError, Connection};
 
 const VERSION_MAX: i16 = 2;
 const CLOSE_EPOCH: i32 = -1;
 const MAX_BYTES: i32 = 32 << 20;
-const MAX_WAIT_MS: i32 = 500;
+const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The wait time for [`Acquire::AtMost`]. It is short because the leaders are then polled one at a time.
-const EXACT_MAX_WAIT_MS: i32 = 100;
+const EXACT_MAX_WAIT: Duration = Duration::from_millis(100);
+
+/// How many records a ShareFetch acquires, and how long it waits for the first.
+pub(super) struct FetchLimit {
+    pub(super) records: u32,
+    /// Whether a batch is acquired only in part if it has more records.
+    pub(super) is_exact: bool,
+    pub(super) wait: Duration,
+}
 
 pub(super) struct Session {
     connection: Connection,
@@ -66,14 +75,55 @@ impl Session {
         self.connection.addr()
     }
 
+    pub(super) const fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Whether the leader has this session.
+    pub(super) const fn is_open(&self) -> bool {
+        self.epoch != 0
+    }
+
+    /// Fails unless the leader can renew locks.
+    pub(super) fn require_renewals(&self) -> Result<(), ClientError> {
+        if self.version < VERSION_MAX {
+            return Err(ClientError::Version {
+                addr: self.leader().to_owned(),
+                api: ApiKey::ShareAcknowledge,
+                offered: Some(self.version..=self.version),
+            });
+        }
+        Ok(())
+    }
+
     /// Sends the pending acknowledgements and fetches `wanted`, which must include the acknowledged partitions.
     pub(super) fn fetch(
-        mut self,
+        self,
         identity: &Identity,
         wanted: &BTreeSet<Key>,
         acquire: Acquire,
     ) -> InFlightRequest {
-        let mut batches = self.acquired.acknowledgements();
+        let (records, is_exact, wait) = match acquire {
+            Acquire::About(records) => (records, false, MAX_WAIT),
+            Acquire::AtMost(records) => (records, self.version >= 2, EXACT_MAX_WAIT),
+        };
+        let limit = FetchLimit {
+            records,
+            is_exact,
+            wait,
+        };
+        let batches = self.acquired.acknowledgements();
+        self.fetch_with(identity, wanted, limit, batches)
+    }
+
+    /// Like [`Self::fetch`], with these acknowledgements.
+    pub(super) fn fetch_with(
+        mut self,
+        identity: &Identity,
+        wanted: &BTreeSet<Key>,
+        limit: FetchLimit,
+        mut batches: Batches,
+    ) -> InFlightRequest {
         // List all wanted partitions in every request, not only the new ones. This re-adds any partition that the
         // leader has removed from the session after an error.
         let topics = by_topic(wanted.iter().map(|key| {
@@ -85,11 +135,7 @@ impl Session {
         }));
         let forgotten = self.partitions.difference(wanted);
         let forgotten = by_topic(forgotten.map(|key| (key.0, key.1.get())));
-        let (records, is_exact, max_wait_ms) = match acquire {
-            Acquire::About(records) => (records, false, MAX_WAIT_MS),
-            Acquire::AtMost(records) => (records, self.version >= 2, EXACT_MAX_WAIT_MS),
-        };
-        let max_records = i32::try_from(records.max(1)).unwrap_or(i32::MAX);
+        let max_records = i32::try_from(limit.records.max(1)).unwrap_or(i32::MAX);
         let topics = topics.map(|(topic_id, partitions)| fetch::FetchTopic {
             topic_id,
             partitions,
@@ -102,12 +148,12 @@ impl Session {
             group_id: Some(identity.group.clone()),
             member_id: Some(identity.member.clone()),
             share_session_epoch: self.epoch,
-            max_wait_ms,
+            max_wait_ms: i32::try_from(limit.wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: MAX_BYTES,
             max_records,
             batch_size: max_records,
-            share_acquire_mode: is_exact.into(),
+            share_acquire_mode: limit.is_exact.into(),
             is_renew_ack: false,
             topics: topics.collect(),
             forgotten_topics_data: forgotten.collect(),
@@ -123,13 +169,23 @@ impl Session {
     }
 
     pub(super) fn acknowledge(self, identity: &Identity) -> InFlightRequest {
+        let batches = self.acquired.acknowledgements();
+        self.acknowledge_with(identity, batches)
+    }
+
+    pub(super) fn acknowledge_with(self, identity: &Identity, batches: Batches) -> InFlightRequest {
+        let is_renew_ack = batches
+            .values()
+            .flatten()
+            .any(|batch| batch.acknowledge_types.contains(&RENEW));
         let batch = |batch: fetch::AcknowledgementBatch| acknowledge::AcknowledgementBatch {
             first_offset: batch.first_offset,
             last_offset: batch.last_offset,
             acknowledge_types: batch.acknowledge_types,
+            failure_reason: batch.failure_reason,
+            is_unattempted: batch.is_unattempted,
         };
-        let batches = self.acquired.acknowledgements().into_iter();
-        let topics = by_topic(batches.map(|(key, batches)| {
+        let topics = by_topic(batches.into_iter().map(|(key, batches)| {
             let partition = acknowledge::AcknowledgePartition {
                 partition_index: key.1.get(),
                 acknowledgement_batches: batches.into_iter().map(batch).collect(),
@@ -144,7 +200,7 @@ impl Session {
             group_id: Some(identity.group.clone()),
             member_id: Some(identity.member.clone()),
             share_session_epoch: self.epoch,
-            is_renew_ack: false,
+            is_renew_ack,
             topics: topics.collect(),
         };
         let response = self.connection.send(&request, self.version);
@@ -153,9 +209,14 @@ impl Session {
 
     /// Closes the session: sends the pending acknowledgements, and releases all other records that the member holds on
     /// this leader.
-    pub(super) fn close(mut self, identity: &Identity) -> InFlightRequest {
+    pub(super) fn close(self, identity: &Identity) -> InFlightRequest {
+        let batches = self.acquired.acknowledgements();
+        self.close_with(identity, batches)
+    }
+
+    pub(super) fn close_with(mut self, identity: &Identity, batches: Batches) -> InFlightRequest {
         self.epoch = CLOSE_EPOCH;
-        self.acknowledge(identity)
+        self.acknowledge_with(identity, batches)
     }
 
     fn into_flight(
@@ -201,6 +262,7 @@ fn as_fetch_response(
     });
     Ok(ShareFetchResponse {
         responses: topics.collect(),
+        acquisition_lock_timeout_ms: response.acquisition_lock_timeout_ms,
         ..Default::default()
     })
 }

@@ -220,6 +220,7 @@ mod tests {
                         count,
                         at_seconds: first,
                         is_rejected: count > 4,
+                        reason: chronik_protocol::FailureReason::from_code(count),
                         is_retrying: action == 1,
                         needs_letter: action == 2,
                     };

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use chronik_protocol::Str;
+use chronik_protocol::{FailureReason, Str};
 use chronik_types::{Instant, Offset};
 use chronik_variants::BrokenVariant;
 
@@ -88,6 +88,7 @@ enum State {
     },
     Failed {
         is_rejected: bool,
+        reason: Option<FailureReason>,
     },
     /// The next [`Delivery::normalize`] removes the run.
     Finished,
@@ -117,12 +118,20 @@ impl Run {
     }
 
     /// Ends a delivery that has failed.
-    fn release(&mut self, now: Instant, settings: &DeliverySettings) {
+    fn release(
+        &mut self,
+        reason: Option<FailureReason>,
+        now: Instant,
+        settings: &DeliverySettings,
+    ) {
         self.state = match settings
             .backoff
             .and_then(|backoff| backoff.wait(self.count, now))
         {
-            _ if self.count >= settings.count_limit => State::Failed { is_rejected: false },
+            _ if self.count >= settings.count_limit => State::Failed {
+                is_rejected: false,
+                reason,
+            },
             Some(wait) => State::Waiting { until: now + wait },
             None => State::Available,
         };
@@ -176,6 +185,7 @@ impl Delivery {
                 // The cause is not stored, so it is inferred from the delivery count.
                 StoredState::Archiving => State::Failed {
                     is_rejected: range.count < settings.count_limit,
+                    reason: None,
                 },
             };
             delivery.extend(range.first, 0, State::Available);
@@ -331,7 +341,7 @@ impl Delivery {
     ) -> i64 {
         let mut released = 0;
         for (first, run) in self.runs.iter_mut().filter(|(_, run)| is_due(run)) {
-            run.release(now, settings);
+            run.release(None, now, settings);
             released += run.end - first;
         }
         if released > 0 {

@@ -148,6 +148,10 @@ pub struct AcknowledgementBatch {
     pub first_offset: i64,
     pub last_offset: i64,
     pub acknowledge_types: Vec<i8>,
+    /// v2+, tag 10000
+    pub failure_reason: i16,
+    /// v2+, tag 10001
+    pub is_unattempted: bool,
 }
 
 impl Wire for AcknowledgementBatch {
@@ -155,20 +159,32 @@ impl Wire for AcknowledgementBatch {
 
     #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let v = d.version();
         let mut m = Self::default();
         m.first_offset = d.read()?;
         m.last_offset = d.read()?;
         m.acknowledge_types = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            10000 if v >= 2 => d.tagged(&mut m.failure_reason),
+            10001 if v >= 2 => d.tagged(&mut m.is_unattempted),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        let v = e.version();
         e.write(&self.first_offset)?;
         e.write(&self.last_offset)?;
         e.write(&self.acknowledge_types)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if v >= 2 && self.failure_reason != 0 {
+            e.tagged(tags, 10000, &self.failure_reason)?;
+        }
+        if v >= 2 && self.is_unattempted {
+            e.tagged(tags, 10001, &self.is_unattempted)?;
+        }
         Ok(())
     }
 }

@@ -396,7 +396,7 @@ fn an_internal_topic_is_deleted_only_by_force() {
     let dir = data_dir();
     let node = crate::node::Node::start_with(dir.path(), &["--dev"]);
     node.run("topic create t", "");
-    node.run("consume t --group g --exit-at-end", "");
+    node.run("consume t --group g --commit --exit-at-end", "");
     let browser = Browser::new(&node, &[]);
     let (status, refusal) = browser.call("DELETE /topics/__consumer_offsets", &json!({}));
     assert!(

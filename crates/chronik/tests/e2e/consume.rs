@@ -95,7 +95,15 @@ struct Member(Child, Lines<BufReader<ChildStdout>>);
 impl Member {
     fn start(node: &Node, flags: &str) -> Self {
         let mut command = Command::new(BINARY);
-        command.args(["consume", "orders", "-g", "g", "-b", &node.kafka]);
+        command.args([
+            "consume",
+            "orders",
+            "-g",
+            "g",
+            "--commit",
+            "-b",
+            &node.kafka,
+        ]);
         command.args(flags.split(' '));
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -157,7 +165,7 @@ fn a_member_with_blocked_output_rejoins_its_group_stops_on_a_signal_and_skips_no
     }
     assert_eq!(ended(&mut blocked.0), Some(1));
     ended(&mut other.0);
-    let again = node.run("consume orders -g g --from-beginning -e -f %V", "");
+    let again = node.run("consume orders -g g --commit --from-beginning -e -f %V", "");
     assert_eq!(again, larger_than_a_pipe.len().to_string());
 }
 
@@ -174,7 +182,10 @@ fn a_reader_that_is_slower_than_the_timeout_receives_everything_and_the_member_c
     std::thread::sleep(Duration::from_secs(17));
     assert!(member.next() == larger_than_a_pipe);
     assert_eq!(ended(&mut member.0), Some(0));
-    assert_eq!(node.run("consume orders -g g --from-beginning -e", ""), "");
+    assert_eq!(
+        node.run("consume orders -g g --commit --from-beginning -e", ""),
+        ""
+    );
 }
 
 #[test]
@@ -183,8 +194,14 @@ fn a_group_continues_after_what_was_printed_and_its_members_share_the_partitions
     let node = start(&dir);
     produce(&node, "orders", &[(0, 90), (0, 80), (0, 70)]);
     let run = |line: &str| node.run(line, "");
-    assert_eq!(run("consume orders -g g --from-beginning -n 2"), "90\n80\n");
-    assert_eq!(run("consume orders -g g --from-beginning -e"), "70\n");
+    assert_eq!(
+        run("consume orders -g g --commit --from-beginning -n 2"),
+        "90\n80\n"
+    );
+    assert_eq!(
+        run("consume orders -g g --commit --from-beginning -e"),
+        "70\n"
+    );
 
     let mut members = [(); 2].map(|()| Member::start(&node, "--timeout=2m"));
     wait_for_group(&node, "Stable", 2);
@@ -197,6 +214,6 @@ fn a_group_continues_after_what_was_printed_and_its_members_share_the_partitions
     }
     // Both members have committed their offsets and left the group. So no record is printed again, and the group can be
     // deleted.
-    assert_eq!(run("consume orders -g g --from-beginning -e"), "");
+    assert_eq!(run("consume orders -g g --commit --from-beginning -e"), "");
     assert_eq!(parsed(&run("group delete g --json"))[0]["deleted"], true);
 }

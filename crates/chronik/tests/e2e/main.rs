@@ -62,5 +62,6 @@ mod undo;
 mod unenforced;
 mod verify;
 mod wire;
+mod work;
 #[cfg(target_os = "linux")]
 mod zero_copy;

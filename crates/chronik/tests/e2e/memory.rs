@@ -68,7 +68,7 @@ async fn churn(node: &Node, round: usize) {
             .await
             .unwrap();
         node.run(
-            &format!("consume {topic} -g {name} --from-beginning --exit-at-end"),
+            &format!("consume {topic} -g {name} --commit --from-beginning --exit-at-end"),
             "",
         );
         node.run(&format!("group delete {name} --yes"), "");

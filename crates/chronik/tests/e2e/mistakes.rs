@@ -105,7 +105,7 @@ fn a_salvage_of_the_offsets_topic_keeps_the_other_groups() {
     };
     let consume = |node: &Node, group: &str| {
         node.run(
-            &format!("consume t --group {group} --from-beginning --exit-at-end"),
+            &format!("consume t --group {group} --commit --from-beginning --exit-at-end"),
             "",
         )
     };

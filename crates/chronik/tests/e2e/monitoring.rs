@@ -34,7 +34,7 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_is_served() {
     node.0.kafka = node.kafka.split(',').next().unwrap().to_owned();
     // Series with labels exist only after the first record, commit and error.
     node.run("produce t", "a\n");
-    node.run("consume t -g g --from-beginning -n 1", "");
+    node.run("consume t -g g --commit --from-beginning -n 1", "");
     node.run("topic alter t --config chronik.table=append", "");
     node.run("table status --wait 30s", "");
     assert_eq!(node.command(&["topic", "create", "t"]).0, Some(1));

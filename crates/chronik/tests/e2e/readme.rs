@@ -7,22 +7,29 @@ use chronik_testkit::repository_file;
 
 use crate::node::{BINARY, Node, data_dir};
 
-/// Runs the `chronik` lines of a page's shell blocks against a new node, and returns their outputs.
+/// Runs the `chronik` and `curl` lines of a page's shell blocks against a new node, and returns their outputs.
 fn run_commands(page: &str) -> Vec<String> {
     let page = repository_file(page);
     let blocks = page.split("```sh\n").skip(1);
     let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
-    let is_command = |line: &&str| line.starts_with("chronik ") || line.contains("| chronik ");
+    let is_command = |line: &&str| {
+        line.starts_with("chronik ")
+            || line.contains("| chronik ")
+            || line.contains(".jsonl")
+            || line.starts_with("curl ")
+    };
     let commands = lines
         .filter(is_command)
         .filter(|line| !line.contains("chronik start"));
     let dir = data_dir();
-    let node = Node::start(dir.path());
+    let node = Node::start(&dir.path().join("data"));
     let folder = Path::new(BINARY).parent().unwrap().display();
     let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
-    let run = |command| {
+    let run = |command: &str| {
+        let command = command.replace("localhost:9080", &node.http);
         let mut shell = Command::new("timeout");
-        shell.args(["60", "sh", "-c", command]).env("PATH", &path);
+        shell.args(["60", "sh", "-c", &command]).env("PATH", &path);
+        shell.current_dir(dir.path()).env("no_proxy", "*");
         let output = shell
             .env("CHRONIK_BOOTSTRAP", &node.kafka)
             .output()
@@ -56,6 +63,13 @@ fn the_commands_of_the_guide_to_share_groups_work_as_written() {
         .collect();
     let jobs = "{\"country\":\"CH\"}\n{\"country\":\"DE\"}\n";
     assert_eq!(consumed, [jobs, jobs], "{outputs:?}");
+}
+
+#[test]
+fn the_commands_of_the_guide_to_http_work_as_written() {
+    let outputs = run_commands("docs/http.md");
+    assert_eq!(outputs[2], r#"{"cents": 500}"#, "{outputs:?}");
+    assert_eq!(outputs[4].matches("offset").count(), 2, "{outputs:?}");
 }
 
 #[test]

@@ -276,7 +276,7 @@ fn a_directory_of_release_0_2_0_keeps_its_groups_of_each_type_and_its_schemas() 
     // In the sample, a share group member released two jobs, and accepted or rejected the others.
     node.run("produce jobs", "job-6\n");
     let jobs = node.run(
-        "consume jobs --share-group share --count 3 --timeout 60s",
+        "consume jobs --share-group share --commit --count 3 --timeout 60s",
         "",
     );
     assert_eq!(jobs, "job-1\njob-4\njob-6\n");
@@ -342,7 +342,7 @@ fn continues_its_table_and_its_backup(dir: &TempDir) -> Node {
     let orders: Vec<_> = (1..=102).map(|number| format!("{number}\n")).collect();
     for node in [&node, &target] {
         assert_eq!(
-            node.run("consume orders -g billing -n 92", ""),
+            node.run("consume orders -g billing --commit -n 92", ""),
             orders[10..].concat()
         );
         assert_eq!(

@@ -11,7 +11,7 @@ fn json_of(node: &Node, line: &str) -> Value {
 }
 
 fn take(node: &Node, count: u32) -> String {
-    let line = format!("consume jobs --share-group workers --count {count} --timeout 30s");
+    let line = format!("consume jobs --share-group workers --commit --count {count} --timeout 30s");
     node.run(&line, "")
 }
 
@@ -32,7 +32,7 @@ fn a_share_group_accepts_what_is_printed_and_is_described_reset_and_deleted() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut unread = Command::new(BINARY);
-    unread.args(["consume", "jobs", "--share-group", "workers"]);
+    unread.args(["consume", "jobs", "--share-group", "workers", "--commit"]);
     unread.args(["--timeout", "30s", "-b", &node.kafka]);
     let unread = unread.stdin(Stdio::null()).stdout(writer).status();
     assert!(unread.unwrap().success());

@@ -81,7 +81,7 @@ fn a_table_needs_a_store_of_its_own_and_an_ordinary_topic() {
     let node = Node::start_with(&data, &["--dev", "--set", &url("table", &lake)]);
     node.run(create, "");
     node.run("produce orders", "a\n");
-    node.run("consume orders -g g --from-beginning -n 1", "");
+    node.run("consume orders -g g --commit --from-beginning -n 1", "");
     for (line, cause) in [
         (
             "topic alter __consumer_offsets --config chronik.table=append",

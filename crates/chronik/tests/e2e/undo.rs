@@ -42,7 +42,7 @@ fn kept(node: &Node) -> Vec<String> {
 /// What the group would read next. It commits that.
 fn read_as_group(node: &Node, limit: &str) -> String {
     node.run(
-        &format!("consume orders -g billing --from-beginning {limit}"),
+        &format!("consume orders -g billing --commit --from-beginning {limit}"),
         "",
     )
 }

@@ -100,7 +100,8 @@ def before_the_restart() -> None:
     run("produce jobs", "".join(f"job-{number}\n" for number in range(6)))
     dead_letters = "errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true"
     run(f"config set --group share share.auto.offset.reset=earliest {dead_letters}")
-    run("consume jobs --share-group share --count 1")
+    consume = [CHRONIK, "consume", "jobs", "--share-group", "share", "--count", "1"]
+    subprocess.run(consume, stdout=subprocess.DEVNULL, check=True)
     run("topic create words --partitions 2")
     run("topic create counts --partitions 2")
     run("produce words", "a\nb\na\n")

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use chronik_protocol::Str;
+use chronik_protocol::{FailureReason, Str};
 use chronik_types::{ErrorCode, Instant};
 
 use super::{Delivery, DeliverySettings, State};
@@ -15,7 +15,7 @@ const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
 /// A member's acknowledgement of a range of consecutive offsets.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Acknowledgement {
     /// The first offset.
     pub first: i64,
@@ -23,6 +23,10 @@ pub struct Acknowledgement {
     pub last: i64,
     /// Kafka's acknowledge type codes: either a single code for the whole range, or one code per offset.
     pub types: Vec<i8>,
+    /// Why the released or rejected records have failed.
+    pub reason: Option<FailureReason>,
+    /// Whether the member has not tried the released records, so that their delivery does not count.
+    pub is_unattempted: bool,
 }
 
 impl Acknowledgement {
@@ -31,7 +35,10 @@ impl Acknowledgement {
     pub fn validate(all: &[Self], may_renew: bool) -> Result<(), Refusal> {
         let newest = if may_renew { RENEW } else { REJECT };
         let mut previous = -1;
-        for Self { first, last, types } in all {
+        for Self {
+            first, last, types, ..
+        } in all
+        {
             let problem = if *first <= previous || last < first || *last == i64::MAX {
                 "The acknowledgement batches are not in ascending order."
             } else if types.len() != 1 && i64::try_from(types.len()) != Ok(last - first + 1) {
@@ -60,7 +67,14 @@ impl Delivery {
         for acknowledgement in all {
             self.check(member, acknowledgement, settings)?;
         }
-        for Acknowledgement { first, last, types } in all {
+        for Acknowledgement {
+            first,
+            last,
+            types,
+            reason,
+            is_unattempted,
+        } in all
+        {
             let mut at = *first;
             for same in types.chunk_by(|a, b| a == b) {
                 let length = i64::try_from(same.len()).expect("the types were validated");
@@ -72,8 +86,16 @@ impl Delivery {
                 for run in self.runs_in(at..end) {
                     match same[0] {
                         GAP | ACCEPT => run.state = State::Finished,
-                        RELEASE => run.release(now, settings),
-                        REJECT => run.state = State::Failed { is_rejected: true },
+                        RELEASE if *is_unattempted => {
+                            (run.state, run.count) = (State::Available, run.count - 1)
+                        }
+                        RELEASE => run.release(*reason, now, settings),
+                        REJECT => {
+                            run.state = State::Failed {
+                                is_rejected: true,
+                                reason: *reason,
+                            }
+                        }
                         _ => {
                             let member = member.clone();
                             let until = now + settings.lock_duration;
@@ -95,7 +117,9 @@ impl Delivery {
     fn check(
         &self,
         member: &Str,
-        Acknowledgement { first, last, types }: &Acknowledgement,
+        Acknowledgement {
+            first, last, types, ..
+        }: &Acknowledgement,
         settings: &DeliverySettings,
     ) -> Result<(), Refusal> {
         let invalid_state = |message| Err(Refusal::new(ErrorCode::InvalidRecordState, message));

@@ -74,12 +74,17 @@ impl Delivery {
         }
         let mut ranges = Vec::new();
         for (&first, run) in &mut self.runs {
-            if let State::Failed { is_rejected } = run.state {
+            if let State::Failed {
+                is_rejected,
+                reason,
+            } = run.state
+            {
                 run.state = State::Finished;
                 let failure = Failure {
                     count: run.count,
                     at_seconds: now.as_millis() / 1000,
                     is_rejected,
+                    reason,
                     is_retrying: false,
                     needs_letter: settings.has_dead_letters,
                 };
@@ -204,7 +209,7 @@ impl Delivery {
     /// Up to `max` records that wait for the dead-letter topic, in ascending order.
     pub fn dead_letters(&self, max: usize) -> Vec<DeadLetter> {
         let in_window = self.runs.iter().filter_map(|(first, run)| match run.state {
-            State::Failed { is_rejected } => Some((*first..run.end, run.count, is_rejected)),
+            State::Failed { is_rejected, .. } => Some((*first..run.end, run.count, is_rejected)),
             _ => None,
         });
         let failed = self

@@ -6,6 +6,7 @@ use chronik_coordinator::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, Delivery, DeliverySettings, ReleaseBackoff,
     ShareOwner, SpanContent, StoredRange, StoredState,
 };
+use chronik_protocol::FailureReason;
 use chronik_types::{Instant, Timestamp};
 use proptest::prelude::*;
 
@@ -57,6 +58,7 @@ pub(super) fn ack(first: i64, last: i64, types: &[i8]) -> Acknowledgement {
         first,
         last,
         types: types.to_vec(),
+        ..Acknowledgement::default()
     }
 }
 
@@ -665,4 +667,31 @@ proptest! {
         }
         world.drain();
     }
+}
+
+#[test]
+fn a_release_without_an_attempt_is_not_counted_and_the_last_reason_stays_with_the_failed_job() {
+    let mut delivery = restore(0, Vec::new(), &SETTINGS);
+    let mut release = |reason, is_unattempted| {
+        let count = acquire(&mut delivery, 0..1, 1, true)[0].count;
+        let released = Acknowledgement {
+            reason,
+            is_unattempted,
+            ..ack(0, 0, &[RELEASE])
+        };
+        acknowledge(&mut delivery, &[released]).unwrap();
+        delivery.check_invariants();
+        count
+    };
+    for attempt in 1..=SETTINGS.count_limit {
+        assert_eq!(release(None, true), attempt);
+        assert_eq!(
+            release(FailureReason::from_code(0x100 + attempt), false),
+            attempt
+        );
+    }
+    assert_eq!(delivery.settle_failures(Timestamp::default(), &SETTINGS), 1);
+    let (_, failure) = delivery.failed().ranges(0..1).next().unwrap();
+    let last = u8::try_from(SETTINGS.count_limit).unwrap();
+    assert_eq!(failure.reason, Some(FailureReason::ExitCode(last)));
 }

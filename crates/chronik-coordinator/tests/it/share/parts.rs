@@ -9,6 +9,7 @@ fn page(name: i64) -> FailedPage {
         count: 3,
         at_seconds: 1_800_000_000,
         is_rejected: true,
+        reason: None,
         is_retrying: false,
         needs_letter: true,
     };

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{Acknowledgement, Refusal};
+use chronik_protocol::FailureReason;
 use chronik_protocol::generated::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
@@ -67,6 +68,8 @@ async fn acknowledge(
                         first: batch.first_offset,
                         last: batch.last_offset,
                         types: batch.acknowledge_types,
+                        reason: FailureReason::from_code(batch.failure_reason),
+                        is_unattempted: batch.is_unattempted,
                     });
             let key = (
                 TopicId::new(topic.topic_id),

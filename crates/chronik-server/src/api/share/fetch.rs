@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{Acknowledgement, AcquireLimit, Refusal};
+use chronik_protocol::FailureReason;
 use chronik_protocol::generated::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
@@ -113,6 +114,8 @@ async fn fetch(
                 first: batch.first_offset,
                 last: batch.last_offset,
                 types: batch.acknowledge_types,
+                reason: FailureReason::from_code(batch.failure_reason),
+                is_unattempted: batch.is_unattempted,
             });
         let batches: Vec<_> = batches.collect();
         exchange.results.entry(key).or_default();

@@ -132,6 +132,7 @@ impl ShareSession {
                 first_offset: batch.first_offset,
                 last_offset: batch.last_offset,
                 acknowledge_types: batch.acknowledge_types,
+                ..Default::default()
             });
             acknowledge::AcknowledgePartition {
                 partition_index: *partition,
@@ -333,6 +334,7 @@ fn batches(types: &BTreeMap<i64, i8>) -> Vec<fetch::AcknowledgementBatch> {
                 first_offset: offset,
                 last_offset: offset,
                 acknowledge_types: vec![kind],
+                ..Default::default()
             }),
         }
     }

@@ -29,7 +29,7 @@ async fn values_adopted_from_a_nodes_settings_are_static_and_outlast_those_setti
     let flags = "--durability quorum-memory --set offsets.topic.num.partitions=2";
     let node = Node::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>());
     node.run("produce t", "a\n");
-    node.run("consume t -g g --from-beginning -n 1", "");
+    node.run("consume t -g g --commit --from-beginning -n 1", "");
     assert_eq!(node.terminate(), Some(0));
 
     let node = Node::start(dir.path());

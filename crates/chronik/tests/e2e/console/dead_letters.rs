@@ -158,7 +158,7 @@ async fn waiting_letters_are_a_warning_and_refused_ones_a_problem_until_the_caus
     assert_eq!(change("retry", json!({"filter": "$offset = 1"})), 1);
     assert_eq!(change("discard", json!({})), 1);
     assert_eq!(
-        node.run("consume jobs --share-group workers --count 1", ""),
+        node.run("consume jobs --share-group workers --commit --count 1", ""),
         "second\n"
     );
 }

@@ -67,6 +67,7 @@ impl Member {
                 first_offset,
                 last_offset,
                 acknowledge_types: vec![kind],
+                ..Default::default()
             });
         let partition = FetchPartition {
             acknowledgement_batches: batches.collect(),

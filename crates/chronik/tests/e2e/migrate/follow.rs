@@ -104,7 +104,7 @@ async fn offsets_follow_until_the_promotion() {
     assert_eq!(committed(&target, "billing").await, [0; 0]);
     let earliest = "config set --group workers share.auto.offset.reset=earliest";
     pair.source.run(earliest, "");
-    let take = "consume jobs --share-group workers --count 1 --timeout 30s";
+    let take = "consume jobs --share-group workers --commit --count 1 --timeout 30s";
     assert_eq!(pair.source.run(take, ""), "a\n");
     pair.succeeds("copy --all --once");
     assert_eq!(committed(&target, "billing").await, [3]);

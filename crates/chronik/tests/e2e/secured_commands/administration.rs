@@ -218,7 +218,7 @@ fn a_denied_command_names_the_missing_permission() {
             "topic delete t",
             "produce t",
             "consume t",
-            "consume t --group visible",
+            "consume t --group visible --commit",
             "txn list",
             "group describe g",
             "group delete g",
@@ -253,7 +253,7 @@ fn a_denied_command_names_the_missing_permission() {
         $ consume t
         chronik: not authorized for read on topic t: an administrator can allow it with `chronik acl add --principal User:alice --operation read --topic t` (TOPIC_AUTHORIZATION_FAILED)
         [exit 1]
-        $ consume t --group visible
+        $ consume t --group visible --commit
         chronik: not authorized for read on group visible: an administrator can allow it with `chronik acl add --principal User:alice --operation read --group visible` (GROUP_AUTHORIZATION_FAILED)
         [exit 1]
         $ txn list
@@ -305,7 +305,7 @@ fn a_denied_share_consumer_works_once_it_has_followed_the_advice() {
     let node = Secured::start("");
     node.ok(&format!("topic create jobs {ADMIN}"));
     let mut advised = Vec::new();
-    let consume = format!("consume jobs --share-group workers --timeout 3s {ALICE}");
+    let consume = format!("consume jobs --share-group workers --commit --timeout 3s {ALICE}");
     for _ in 0..4 {
         let (_, output) = node.run(&consume);
         let Some((_, advice)) = output.split_once("--principal User:alice ") else {

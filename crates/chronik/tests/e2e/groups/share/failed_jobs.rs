@@ -148,6 +148,7 @@ async fn a_partition_pauses_while_its_failed_jobs_fill_the_memory_and_a_discard_
             count: 1,
             at_seconds: offset << 20,
             is_rejected: true,
+            reason: None,
             is_retrying: false,
             needs_letter: false,
         };

@@ -202,7 +202,10 @@ async fn a_rejected_job_frees_its_key_and_is_redriven_as_often_as_allowed() {
         "topic create dlq.jobs --config errors.deadletterqueue.group.enable=true",
         "",
     );
-    node.run("consume jobs --group audit --from-beginning -e --json", "");
+    node.run(
+        "consume jobs --group audit --commit --from-beginning -e --json",
+        "",
+    );
     let redrive = || -> Value {
         serde_json::from_str(&node.run(
             "topic copy dlq.jobs --redrive --max-redrives 1 --group redrive --json",
