@@ -1,4 +1,4 @@
-//! Finds the registry of a cluster in its brokers' settings.
+//! Asks the brokers of a cluster for the address of its registry.
 //!
 //! The registry's port is never guessed. A guess could reach another cluster's registry, which maps the same ids to
 //! different schemas.
@@ -46,25 +46,28 @@ pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>)
     let mut found = Vec::new();
     let mut reason = None;
     for (id, broker) in &client.cluster().brokers {
-        let listener = match client.describe_configs(&ConfigTarget::Broker(*id)).await {
-            Ok(entries) => Ok(listener_in(&entries)),
-            // An application's user may not read a broker's settings, but may request this one address.
-            Err(error) => {
-                let query = vec![(*id, Query::Registry)];
-                client
-                    .diagnose(query, &mut Unavailable::default())
-                    .await
-                    .remove(id)
-                    .ok_or(error)
-            }
-        };
-        match listener {
-            Ok(None) => {}
-            Ok(Some(listener)) => match locate(&listener, &broker.addr, path) {
+        // An application's user may not read a broker's settings, but may request the registry's address.
+        let settings = client.describe_configs(&ConfigTarget::Broker(*id)).await;
+        if settings.as_deref().is_ok_and(has_no_registry) {
+            continue;
+        }
+        // The settings do not show HTTPS if the cluster implies it.
+        let query = vec![(*id, Query::Registry)];
+        let mut listeners = client
+            .diagnose::<Option<RegistryListener>>(query, &mut Unavailable::default())
+            .await;
+        match (listeners.remove(id), settings) {
+            (Some(None), _) => {}
+            (Some(Some(listener)), _) => match locate(&listener, &broker.addr, path) {
                 Ok(registry) => found.extend(registry),
                 Err(why) => reason = Some(why),
             },
-            Err(error) => {
+            (None, Ok(_)) => {
+                reason = Some(format!(
+                    "node {id} did not report the address of its schema registry"
+                ));
+            }
+            (None, Err(error)) => {
                 let cause = cluster::words(&error);
                 reason = Some(format!(
                     "cannot find the cluster's schema registry ({cause})"
@@ -90,23 +93,13 @@ pub(super) fn not_found(reason: &str) -> Failure {
     ))
 }
 
-/// Finds the registry's listener among a broker's settings. Returns `None` if the broker runs no registry.
-fn listener_in(entries: &[ConfigEntry]) -> Option<RegistryListener> {
-    let get = |name: &str| {
-        let entry = entries.iter().find(|entry| entry.name == name);
-        entry
-            .and_then(|entry| entry.value.as_deref())
-            .unwrap_or_default()
-    };
-    let listener = Endpoint::parse(get(name::REGISTRY_LISTENER)).ok()?;
-    let mut kafka = get(name::LISTENERS)
-        .split(',')
-        .filter_map(|text| Endpoint::parse(text.trim()).ok());
-    Some(RegistryListener {
-        address: listener.address(),
-        is_beside_kafka: listener.is_wildcard() || kafka.any(|own| own.host == listener.host),
-        is_https: get(name::HTTP_TLS).eq_ignore_ascii_case("true"),
-    })
+fn has_no_registry(settings: &[ConfigEntry]) -> bool {
+    let listener = settings
+        .iter()
+        .find(|entry| entry.name == name::REGISTRY_LISTENER);
+    listener
+        .and_then(|entry| entry.value.as_deref())
+        .is_none_or(str::is_empty)
 }
 
 /// Derives the URL of a broker's registry. `advertised` is the broker's advertised address. Returns `None` if an
@@ -151,33 +144,19 @@ fn locate(
 
 #[cfg(test)]
 mod tests {
-    use chronik_client::ConfigSource;
-
     use super::*;
 
     fn located(listener: &str, is_https: bool, advertised: &str, has_tls: bool) -> String {
-        let entry = |(name, value): (&str, &str)| ConfigEntry {
-            name: name.to_owned(),
-            value: Some(value.to_owned()),
-            source: ConfigSource::Default,
-            read_only: true,
-            sensitive: false,
+        let registry = RegistryListener {
+            address: listener.to_owned(),
+            is_beside_kafka: !listener.starts_with("10.0.0.2"),
+            is_https,
         };
-        let entries = [
-            ("chronik.registry.listener", listener),
-            ("chronik.http.tls", if is_https { "true" } else { "false" }),
-            (
-                "listeners",
-                "PLAINTEXT://127.0.0.1:9092,SSL://10.0.0.1:9093",
-            ),
-        ];
         let path = Path {
             is_loopback: advertised.starts_with("localhost"),
             has_tls,
         };
-        match listener_in(&entries.map(entry))
-            .map_or(Ok(None), |registry| locate(&registry, advertised, path))
-        {
+        match locate(&registry, advertised, path) {
             Ok(Some(found)) => format!("{} {}", found.url, found.may_receive_login),
             Ok(None) => "none".to_owned(),
             Err(reason) => reason,
