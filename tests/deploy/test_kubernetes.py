@@ -266,7 +266,8 @@ class Kubernetes(Release):
         outside += ["--sasl-username", "billing", "--sasl-password-file", self.dir / "billing"]
         for partition in "012":
             run(self.binary, "produce", "orders", "-p", partition, *outside, input=f"{partition}\n")
-        consumed = run(self.binary, "consume", "orders", "-g", "20000000", "--commit", "--from-beginning", "-e", *outside)
+        in_group = ["-g", "20000000", "--commit"]
+        consumed = run(self.binary, "consume", "orders", *in_group, "--from-beginning", "-e", *outside)
         self.assertEqual(sorted(consumed.split()), ["0", "1", "2"])
         self.assertIn("chronik_active_controller", self.scrape())
 

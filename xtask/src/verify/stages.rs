@@ -623,11 +623,12 @@ fn on_platform(run: &Run, check: fn(&Path, Duration) -> Result<(), String>) -> R
 }
 
 fn measure(run: &Run) -> Result<(), String> {
-    const SCRIPTS: [(&str, &[&str]); 12] = [
+    const SCRIPTS: [(&str, &[&str]); 13] = [
         ("backup", &[]),
         ("container", &["connections=20", "paused=5"]),
         ("groups", &[]),
         ("grown", &[]),
+        ("http_events", &[]),
         ("jobs", &[]),
         ("migration", &["catch-up", "lag"]),
         ("replication", &[]),
