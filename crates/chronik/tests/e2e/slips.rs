@@ -97,7 +97,8 @@ fn after_a_jump_of_the_clock_a_nearly_full_disk_gives_up_only_the_oldest_segment
             .lines()
             .count()
     };
-    assert!((1..200).contains(&count("older")));
+    let older = count("older");
+    assert!((1..200).contains(&older), "{older} records are left");
     assert_eq!(count("newer"), 201);
 }
 

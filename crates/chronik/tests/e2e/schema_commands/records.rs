@@ -33,7 +33,7 @@ fn values_stay_exact_in_output_filters_and_copies() {
         "--from-beginning --filter id=9007199254740993",
         "--last 1 --filter total>12345678901234567890",
         "--from-beginning --search 567890.01",
-        "--group g --from-beginning -e --filter $key=7",
+        "--group g --commit --from-beginning -e --filter $key=7",
     ] {
         assert_eq!(consume(options), format!("{SECOND}\n"), "{options}");
     }
