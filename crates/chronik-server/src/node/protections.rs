@@ -11,7 +11,7 @@ use chronik_io::Env;
 use chronik_io::fs::Disk;
 use chronik_raft::Member;
 use chronik_security::tls::NodeTls;
-use chronik_settings::{ANY_NODE, NodeConfig};
+use chronik_settings::{ANY_NODE, InternalTls, NodeConfig};
 use chronik_types::DirectoryId;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -39,13 +39,11 @@ pub async fn find_protections(env: &Env, config: &NodeConfig) -> Option<Protecti
     if !needs_others {
         return stored;
     }
-    // Whether the cluster has TLS between its nodes is part of the question, so both ways are tried. The handshake
-    // reveals no secret, and a node that requires TLS refuses plaintext.
-    let mut ways = vec![None];
-    if let Ok(tls) = NodeTls::load_for_peers(config) {
-        ways.insert(0, Some(tls));
-    }
-    for tls in ways {
+    // Unless the node is set to connect with TLS, whether the cluster has TLS between its nodes is part of the question,
+    // so both ways are tried. The handshake reveals no secret, and a node that requires TLS refuses plaintext.
+    let with_tls = NodeTls::load_for_peers(config).ok().map(Some);
+    let in_plaintext = (config.internal_tls < InternalTls::Connect).then_some(None);
+    for tls in with_tls.into_iter().chain(in_plaintext) {
         let member = Member {
             node_id: config.node_id,
             directory_id: DirectoryId::new(env.rng.uuid()),

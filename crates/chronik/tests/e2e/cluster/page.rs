@@ -215,7 +215,12 @@ pub(super) fn run(mut script: String) -> String {
     let _group = ProcessGroup(Pid::from_child(&shell));
     let ended = shell.wait().unwrap();
     let printed = std::fs::read_to_string(dir.path().join("said")).unwrap();
-    assert!(ended.success(), "{printed}");
+    // A summary of the test run shows only the first lines of a message, so the end of the output comes first.
+    let end: Vec<_> = printed.lines().rev().take(8).collect();
+    assert!(
+        ended.success(),
+        "the last lines, newest first: {end:?}\n{printed}"
+    );
     printed
 }
 

@@ -38,6 +38,10 @@ while read -r line; do
         # Such a node cannot connect to the others, so it never becomes ready.
         chronik.cluster.secret.file | ssl.truststore.location)
             rm $host.log; ./restart $host; until grep -q peer_refused $host.log; do sleep 0.1; done;;
+        # A node without data asks the others for the protections. It must not try plaintext when they are slow.
+        log.dirs)
+            others=$(cat $net.1.pid $net.3.pid) && kill -STOP $others
+            (sleep 4 && kill -CONT $others) & again $host;;
         # The default address may belong to another test.
         chronik.http.listener) echo "chronik.http.listener = \"\"" >>$file; again $host;;
         *) again $host || { echo "without $name: does not start"; continue; };;
@@ -58,6 +62,7 @@ while read -r line; do
     fi
 done <lines
 cp whole.toml $file && again $host
+chronik cluster status --wait-healthy 60s --nodes 3
 chronik topic describe payments
 chronik security check
 "#;
