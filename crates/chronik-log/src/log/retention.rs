@@ -188,10 +188,10 @@ impl PartitionLog {
             .sum()
     }
 
-    /// For each segment, the time after which `retention.ms` deletes it, and its size. A segment is never deleted
-    /// before those in front of it.
+    /// For each segment, the time after which `retention.ms` deletes it, the offset after it, and its size. A segment is
+    /// never deleted before those in front of it.
     #[must_use]
-    pub fn expiries(&self) -> Vec<(Timestamp, u64)> {
+    pub fn expiries(&self) -> Vec<(Timestamp, Offset, u64)> {
         let state = self.lock();
         let Some(retention_ms) = state
             .config
@@ -200,11 +200,13 @@ impl PartitionLog {
         else {
             return Vec::new();
         };
-        let expiries = state.segments.iter().scan(i64::MIN, |due, segment| {
+        let ends = state.segments.iter().skip(1).map(|next| next.base);
+        let segments = state.segments.iter().zip(ends.chain([state.log_end]));
+        let expiries = segments.scan(i64::MIN, |due, (segment, end)| {
             *due = newest(segment)
                 .saturating_add_unsigned(retention_ms)
                 .max(*due);
-            Some((Timestamp::from_millis(*due), segment.size))
+            Some((Timestamp::from_millis(*due), end, segment.size))
         });
         expiries.collect()
     }

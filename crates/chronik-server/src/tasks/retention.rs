@@ -3,15 +3,17 @@
 //!
 //! Out of scope: deciding which segments may be deleted, which the log does (`chronik-log`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{MetadataImage, TopicImage};
-use chronik_types::{NodeId, Timestamp};
+use chronik_types::{NodeId, Offset, Timestamp};
 
 use crate::broker::Broker;
 use crate::broker::node_reports::Scope;
 use crate::replica::partition::Partition;
+use crate::replica::replication::TopicIdPartition;
 use crate::resources::disk_space::filling_margin;
 
 /// How often the disks are checked while expired segments are kept.
@@ -136,32 +138,43 @@ async fn delete_oldest(node: &Broker, image: &MetadataImage, short: NodeId, want
     let mut partitions = node.replicas.all();
     partitions.retain(is_on_node);
     // The segments of followed partitions count too, because their leaders delete them in the same way.
-    let mut segments: Vec<_> = partitions
-        .iter()
-        .flat_map(|partition| partition.expiries())
-        .collect();
+    let mut segments = Vec::new();
+    for partition in &partitions {
+        let expiries = partition.expiries().into_iter();
+        segments.extend(expiries.map(|(due, end, bytes)| (due, partition.key(), end, bytes)));
+    }
     segments.sort_unstable();
+    // Many segments can be due at the same time, so each partition is limited by an offset.
+    let now = node.env.clock.wall();
     let mut freed = 0;
-    let needed = segments.into_iter().take_while(|(due, bytes)| {
+    let mut limits = BTreeMap::new();
+    for (due, key, end, bytes) in segments {
+        if due >= now || freed >= wanted {
+            break;
+        }
         freed += bytes;
-        *due < node.env.clock.wall() && freed - bytes < wanted
-    });
-    let Some((last_due, _)) = needed.last() else {
-        return false;
-    };
-    apply_all(
-        node,
-        partitions,
-        Timestamp::from_millis(last_due.as_millis() + 1),
-    )
-    .await;
-    true
+        limits.insert(key, end);
+    }
+    partitions.retain(|partition| limits.contains_key(&partition.key()));
+    apply_limited(node, partitions, now, &limits).await;
+    !limits.is_empty()
 }
 
 async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>, now: Timestamp) {
+    apply_limited(node, partitions, now, &BTreeMap::new()).await;
+}
+
+/// Applies retention. A partition with an offset in `limits` keeps its records from that offset on.
+async fn apply_limited(
+    node: &Broker,
+    partitions: Vec<Arc<Partition>>,
+    now: Timestamp,
+    limits: &BTreeMap<TopicIdPartition, Offset>,
+) {
+    let limit = |partition: &Partition| limits.get(&partition.key()).copied();
     let mut waiting = Vec::new();
     for partition in partitions {
-        if apply(&partition, now).await {
+        if apply(&partition, now, limit(&partition)).await {
             waiting.push(partition);
         }
         tokio::task::coop::consume_budget().await;
@@ -170,13 +183,13 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>, now: Timestam
     // Without this checkpoint, a partition that gets no more writes would keep its segments for ever.
     if !waiting.is_empty() && node.replicas.checkpoint(&waiting).await.is_ok() {
         for partition in waiting {
-            apply(&partition, now).await;
+            apply(&partition, now, limit(&partition)).await;
         }
     }
 }
 
 /// Applies retention to a partition. Returns whether more can be deleted after a checkpoint.
-async fn apply(partition: &Partition, now: Timestamp) -> bool {
+async fn apply(partition: &Partition, now: Timestamp, limit: Option<Offset>) -> bool {
     let has_rolled = partition.roll_if_in_reserve().unwrap_or_else(|error| {
         tracing::warn!(
             event = "segment_not_closed",
@@ -186,7 +199,7 @@ async fn apply(partition: &Partition, now: Timestamp) -> bool {
         );
         false
     });
-    match partition.apply_retention(now).await {
+    match partition.apply_retention(now, limit).await {
         Ok(retained) => {
             if let Some(last) = retained.last {
                 tracing::info!(

@@ -77,13 +77,17 @@ fn after_a_jump_of_the_clock_a_nearly_full_disk_gives_up_only_the_oldest_segment
     let mut launcher = eager(&disk.data());
     launcher.args(["--config", settings.to_str().unwrap()]);
     let node = Node(launcher.start().unwrap());
-    let megabytes = format!("{}\n", "x".repeat(100_000)).repeat(200);
-    for topic in ["older", "newer"] {
+    let value = "x".repeat(100_000);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    for (topic, ahead) in [("older", 600_000), ("newer", 1_200_000)] {
         node.run(
             &format!("topic create {topic} --partitions 1 -c segment.bytes=1048576"),
             "",
         );
-        node.run(&format!("produce {topic}"), &megabytes);
+        // One timestamp for all records makes all segments of a topic expire at the same time.
+        let timestamp = now.as_millis() + ahead;
+        let record = format!("{{\"value\": \"{value}\", \"timestamp\": {timestamp}}}\n");
+        node.run(&format!("produce {topic} --json"), &record.repeat(200));
     }
     assert_eq!(node.terminate(), Some(0));
 

@@ -71,7 +71,7 @@ impl Partition {
 
     /// See [`PartitionLog::expiries`](chronik_log::PartitionLog::expiries). A tiered partition has none, because it
     /// evicts instead.
-    pub(crate) fn expiries(&self) -> Vec<(Timestamp, u64)> {
+    pub(crate) fn expiries(&self) -> Vec<(Timestamp, Offset, u64)> {
         match self.store() {
             Some(_) => Vec::new(),
             None => self.log.expiries(),
@@ -169,14 +169,19 @@ impl Partition {
 
     /// Deletes committed segments that are past retention. A follower deletes only the segments below its log start
     /// offset, which it gets from the leader. The leader of a tiered partition also deletes only the segments below its
-    /// own log start offset.
-    pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {
+    /// own log start offset. No segment that ends after `limit` is deleted.
+    pub(crate) async fn apply_retention(
+        &self,
+        now: Timestamp,
+        limit: Option<Offset>,
+    ) -> Result<Retained, LogError> {
         self.log.note_committed(self.high_watermark());
         let is_tiered = self.store().is_some();
         let upto = match self.positions(None) {
             Ok(positions) if !is_tiered => positions
                 .high_watermark
                 .min(self.removable_end())
+                .min(limit.unwrap_or(positions.high_watermark))
                 .max(positions.log_start),
             Ok(_) | Err(_) => self.log.offsets().log_start,
         };
