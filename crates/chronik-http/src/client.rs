@@ -4,12 +4,14 @@ use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
 use hyper::http::request::Builder;
+use hyper::http::response::Parts;
 use hyper::{Method, Request, header};
 use rustls::ClientConfig;
 
@@ -51,7 +53,7 @@ pub struct Response {
     pub body: Vec<u8>,
     /// The `Location` header.
     pub location: Option<String>,
-    /// The `Retry-After` header. Only a `Pool` understands one that is a date.
+    /// The `Retry-After` header.
     pub retry_after: Option<Duration>,
 }
 
@@ -232,19 +234,29 @@ async fn read(response: hyper::Response<Incoming>, mib_max: usize) -> Result<Res
         }
         body.extend_from_slice(&data);
     }
-    Ok(Response {
-        status: head.status.as_u16(),
-        retry_after: head
-            .headers
-            .get(header::RETRY_AFTER)
-            .and_then(|value| value.to_str().ok()?.trim().parse().ok())
-            .map(Duration::from_secs),
-        location: head
-            .headers
-            .get(header::LOCATION)
-            .and_then(|value| Some(value.to_str().ok()?.to_owned())),
-        body,
-    })
+    Ok(Response::new(&head, body))
+}
+
+impl Response {
+    pub(crate) fn new(head: &Parts, body: Vec<u8>) -> Self {
+        let text = |name| head.headers.get(name)?.to_str().ok();
+        let now = || Duration::from_millis(Clock::real().wall().as_millis().unsigned_abs());
+        Self {
+            status: head.status.as_u16(),
+            body,
+            location: text(header::LOCATION).map(str::to_owned),
+            retry_after: text(header::RETRY_AFTER).and_then(|text| wait_of(text, now())),
+        }
+    }
+}
+
+/// Parses `Retry-After`, which is a number of seconds or a date. `now` is the time since 1970.
+fn wait_of(text: &str, now: Duration) -> Option<Duration> {
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = httpdate::parse_http_date(text).ok()?;
+    Some(date.duration_since(UNIX_EPOCH).ok()?.saturating_sub(now))
 }
 
 #[cfg(test)]

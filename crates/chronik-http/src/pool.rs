@@ -1,9 +1,8 @@
 //! Sends POST requests to one URL, and reuses the connections.
 
 use std::error::Error;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
@@ -84,15 +83,7 @@ impl Pool {
                 }
             };
             let _ = tokio::time::timeout(BODY_TIMEOUT, read).await;
-            let text = |name| head.headers.get(name)?.to_str().ok();
-            let now = Clock::real().wall().as_millis().unsigned_abs();
-            Ok(Response {
-                status: head.status.as_u16(),
-                body,
-                location: text(header::LOCATION).map(str::to_owned),
-                retry_after: text(header::RETRY_AFTER)
-                    .and_then(|text| wait_of(text, Duration::from_millis(now))),
-            })
+            Ok(Response::new(&head, body))
         })
     }
 }
@@ -105,32 +96,5 @@ fn failed(error: &legacy::Error) -> PostError {
         PostError::NotConnected(cause)
     } else {
         PostError::NoResponse(cause)
-    }
-}
-
-/// Parses `Retry-After`, which is a number of seconds or a date. `now` is the time since 1970.
-fn wait_of(text: &str, now: Duration) -> Option<Duration> {
-    if let Ok(seconds) = text.parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-    let date = httpdate::parse_http_date(text).ok()?;
-    Some(date.duration_since(UNIX_EPOCH).ok()?.saturating_sub(now))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_is_seconds_or_a_date() {
-        let now = Duration::from_secs(60);
-        let waits = [
-            "7",
-            "Thu, 01 Jan 1970 00:01:30 GMT",
-            "Thu, 01 Jan 1970 00:00:30 GMT",
-            "soon",
-        ]
-        .map(|text| wait_of(text, now).map(|wait| wait.as_secs()));
-        assert_eq!(waits, [Some(7), Some(30), Some(0), None]);
     }
 }

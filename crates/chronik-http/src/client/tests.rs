@@ -89,3 +89,16 @@ async fn up_to_five_redirects_are_followed_and_only_on_request() {
     let endless = CLIENT.get_following_redirects(&six).await;
     assert!(matches!(endless, Err(HttpError::Redirect(_))));
 }
+
+#[test]
+fn retry_after_is_seconds_or_a_date() {
+    let now = Duration::from_secs(60);
+    let waits = [
+        "7",
+        "Thu, 01 Jan 1970 00:01:30 GMT",
+        "Thu, 01 Jan 1970 00:00:30 GMT",
+        "soon",
+    ]
+    .map(|text| wait_of(text, now).map(|wait| wait.as_secs()));
+    assert_eq!(waits, [Some(7), Some(30), Some(0), None]);
+}
