@@ -91,8 +91,9 @@ pub(crate) fn command() -> Command {
              chronik work images --group resize --concurrency 4 -- ./resize.sh\n\
              A command gets the variables JOB_ID, JOB_TOPIC, JOB_PARTITION, JOB_OFFSET, JOB_TIMESTAMP, JOB_ATTEMPT, \
              JOB_KEY and JOB_HEADER_NAME.\n\
-             The worker pauses while the URL cannot be reached, times out, or responds with 429, 502, 503, 504 or \
-             Retry-After, and while the command exits with 75. That costs a job no attempt, unless others succeed.\n\
+             The worker pauses while the URL cannot be reached, times out, or responds with 408, 429, 502 to 504, \
+             520 to 530 or Retry-After, and while the command exits with 75. That costs a job no attempt, unless \
+             others succeed.\n\
              SIGTERM lets the running jobs finish; a second signal ends them.",
         )
         .args(args_of::<Options>())

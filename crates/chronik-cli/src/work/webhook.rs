@@ -93,15 +93,17 @@ impl Webhook {
     }
 
     fn headers_of(&self, message: &Message, seconds: i64) -> Vec<(String, String)> {
-        let content_type = match serde_json::from_slice::<IgnoredAny>(&message.body) {
-            Ok(_) => "application/json",
-            Err(_) => "application/octet-stream",
-        };
         let mut headers = self.headers.clone();
-        for (name, value) in [("content-type", content_type), ("user-agent", "chronik")] {
-            if !self.headers.iter().any(|(given, _)| given == name) {
-                headers.push((name.to_owned(), value.to_owned()));
-            }
+        let lacks = |name| self.headers.iter().all(|(given, _)| given != name);
+        if lacks("content-type") {
+            let content_type = match serde_json::from_slice::<IgnoredAny>(&message.body) {
+                Ok(_) => "application/json",
+                Err(_) => "application/octet-stream",
+            };
+            headers.push(("content-type".to_owned(), content_type.to_owned()));
+        }
+        if lacks("user-agent") {
+            headers.push(("user-agent".to_owned(), "chronik".to_owned()));
         }
         headers.push(("webhook-id".to_owned(), message.id.clone()));
         headers.push(("webhook-timestamp".to_owned(), seconds.to_string()));
