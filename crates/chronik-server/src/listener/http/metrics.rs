@@ -160,6 +160,12 @@ fn add_resources(scrape: &mut Scrape, node: &Broker) {
         help,
         node.budgets.requests.used(),
     );
+    let help = "Memory reserved for the bodies of produce requests over HTTP.";
+    scrape.gauge(
+        "http_body_budget_used_bytes",
+        help,
+        node.budgets.http_bodies.used(),
+    );
     let help = "Memory reserved for responses.";
     scrape.gauge("reply_budget_used_bytes", help, node.budgets.replies.used());
     scrape.gauge(
