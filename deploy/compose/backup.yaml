@@ -1,6 +1,6 @@
 # One node that backs up to MinIO, to try the backup: docker compose -f backup.yaml up --wait
 # The commands of docs/backup.md run in the node's container, which has the credentials:
-#   docker compose -f backup.yaml exec chronik chronik remote status
+#   docker compose -f backup.yaml exec chronik chronik backup status
 name: chronik-backup
 
 services:

@@ -172,13 +172,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The backup of {{ $labels.instance }} fails or is behind, or its tiered records cannot be read."
-          description: "`chronik remote status` shows what would be lost now, and the cause."
+          description: "`chronik backup status` shows what would be lost now, and the cause."
       - alert: ChronikBackupHasLostRecords
         expr: chronik_remote_partitions_shortened > 0
         labels: {severity: warning}
         annotations:
           summary: "A partition of {{ $labels.instance }} has lost records that only the backup has."
-          description: "`chronik remote status` names it."
+          description: "`chronik backup status` names it."
       - alert: ChronikTableBehind
         expr: chronik_table_behind > 0 or chronik_table_failing > 0
         for: 10m

@@ -1,4 +1,4 @@
-"""Measures the backup and `chronik remote restore` of a release binary, and prints the figures of docs/performance.md.
+"""Measures the backup and `chronik backup restore` of a release binary, and prints the figures of docs/performance.md.
 
 Run it on a quiet machine, with the Python of the client tests:
     target/clients/venv/bin/python tests/measure/backup.py target/release/chronik [cost] [restore] [many]

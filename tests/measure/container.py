@@ -1,4 +1,4 @@
-"""Measures a node within a memory limit, and prints the figures of docs/sizing.md.
+"""Measures a node within a memory limit, and prints its resident memory.
 
 Run it as root, with the memory controller of cgroup v1 and the Python of the client tests:
     target/clients/venv/bin/python tests/measure/container.py target/release/chronik [PART[=SIZE]]...

@@ -1,4 +1,4 @@
-"""Measures `chronik remote restore` and `verify` on MinIO with 50 ms added to each request, for docs/performance.md.
+"""Measures `chronik backup restore` and `verify` on MinIO with 50 ms added to each request, for docs/performance.md.
 
 Run it on a quiet machine, with the Python of the client tests, after they have installed MinIO:
     target/clients/venv/bin/python tests/measure/restore.py target/release/chronik [partition] [topics]

@@ -42,8 +42,8 @@ impl PageCache {
     }
 
     /// Fills the page cache, and returns whether it stays full for 30 s. Some virtual machines return the cached memory
-    /// to their host, and their disk stalls while they do so (`docs/performance.md`). Removes the sparse file
-    /// afterwards.
+    /// to their host, and their disk stalls while they do so (`docs/contributing/measuring.md`). Removes the sparse
+    /// file afterwards.
     pub(crate) fn stays_full(mut self) -> Result<bool, Failure> {
         self.fill()?;
         let stays = (0..30).all(|_| {

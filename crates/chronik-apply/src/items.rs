@@ -19,6 +19,8 @@ use sha2::{Digest, Sha256};
 use crate::spec::{GrantScope, Listed, Settings, Spec, scope_of};
 
 /// The iteration count for password digests. It is the highest count that a SCRAM credential can have.
+///
+/// Guessing a password from its digest therefore costs at least as much as guessing it from its credential.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(16_384).expect("it is not zero");
 const DIGEST_DIGITS: usize = 12;
 const PRESENT: &str = "1";

@@ -1,4 +1,4 @@
-//! Reads files into one [`Spec`]. `docs/apply-reference.md` has the format.
+//! Reads files into one [`Spec`]. `docs/apply.md` has the format.
 
 mod acls;
 mod schemas;

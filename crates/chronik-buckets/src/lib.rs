@@ -173,6 +173,7 @@ impl ObjectStore for BucketStore {
     fn url_for_readers(&self) -> Option<String> {
         let Shared { bucket, access, .. } = &*self.shared;
         let host = credentials::azure_dfs_host(access).filter(|_| bucket.cloud == Cloud::Azure)?;
+        // Spark does not understand `az://` URLs, so tables name their files with `abfss://`.
         let url = format!("abfss://{}@{host}/{}", bucket.name, bucket.prefix);
         Some(url.trim_end_matches('/').to_owned())
     }

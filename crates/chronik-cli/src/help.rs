@@ -19,14 +19,17 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Operate a cluster",
         &["cluster", "alerts", "client", "apply", "diff", "export"],
     ),
-    ("Protect and move data", &["remote", "undo", "migrate"]),
+    ("Protect and move data", &["backup", "undo", "migrate"]),
     (
         "Secure a cluster",
         &["security", "tls", "user", "acl", "quota"],
     ),
     ("Connect to a cluster", &["profile", "login", "logout"]),
     ("Test a cluster", &["bench", "verify"]),
-    ("Other", &["version", "completions", "man", "kubernetes"]),
+    (
+        "Other",
+        &["docs", "version", "completions", "man", "kubernetes"],
+    ),
 ];
 
 /// Makes the help of `root` list its subcommands in groups. The groups are written into the help template, because clap
@@ -36,17 +39,14 @@ pub(crate) fn grouped(root: Command) -> Command {
     for (heading, names) in GROUPS {
         template += &format!("\n{heading}:\n");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let names: Vec<_> = command
-                .get_visible_aliases()
-                .chain([command.get_name()])
-                .collect();
             let about = command.get_about().cloned().unwrap_or_default();
-            template += &format!("  {:<14}  {about}\n", names.join(", "));
+            template += &format!("  {:<11}  {about}\n", command.get_name());
         }
     }
     root.help_template(
         template
-            + "\n`chronik COMMAND --help` describes a command.\n\nOptions:\n{options}{after-help}",
+            + "\n`chronik COMMAND --help` describes a command, and `chronik docs WORDS` searches the manual.\n\n\
+               Options:\n{options}{after-help}",
     )
 }
 
@@ -65,7 +65,7 @@ mod tests {
         assert_eq!(commands, grouped);
         let help = root.render_help().to_string();
         assert!(
-            help.contains("Protect and move data:\n  backup, remote  Check"),
+            help.contains("Protect and move data:\n  backup       Check"),
             "{help}"
         );
         assert!(help.lines().all(|line| line.len() <= 100), "{help}");
@@ -80,7 +80,7 @@ mod tests {
             )
         };
         for (line, meant) in [
-            ("chronik backup status", "remote"),
+            ("chronik backup status", "backup"),
             ("chronik cluster info", "cluster"),
         ] {
             let matches = parse(line).unwrap();

@@ -18,6 +18,7 @@ mod config_sources;
 mod confirm;
 mod connection;
 mod consume;
+mod docs;
 #[cfg(test)]
 mod documented;
 mod format;
@@ -85,6 +86,8 @@ pub use time::rfc3339;
 pub struct Server {
     /// The text of `--version`.
     pub version: &'static str,
+    /// The pages of `chronik docs`.
+    pub manual: chronik_manual::Manual,
     /// Runs a node until it stops.
     pub run: fn(Start) -> Outcome,
     /// Reads the cluster's protections from a node's data directory; `None` if it belongs to no cluster yet.
@@ -188,6 +191,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(kubernetes::command())
         .subcommand(bench::command())
         .subcommand(verify::command())
+        .subcommand(docs::command())
         .subcommand(completions::command())
         .subcommand(man::command())
         .subcommand(version::command());
@@ -241,7 +245,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("txn", args)) => txn::run(args),
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("migrate", args)) => migrate::run(args),
-        Some(("remote", args)) => remote::run(args),
+        Some(("backup", args)) => remote::run(args),
         Some(("table", args)) => table::run(args),
         Some(("user", args)) => user::run(args),
         Some(("acl", args)) => acl::run(args),
@@ -257,6 +261,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("kubernetes", args)) => kubernetes::run(args),
         Some(("bench", args)) => bench::run(args, server.version),
         Some(("verify", args)) => verify::run(args),
+        Some(("docs", args)) => docs::run(args, server.manual),
         Some(("completions", args)) => completions::run(args, command(server.version)),
         Some(("man", args)) => man::run(args, command(server.version)),
         Some(("version", args)) => version::run(args, server.version),

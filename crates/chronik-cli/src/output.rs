@@ -19,7 +19,7 @@ use clap::{Arg, ArgMatches};
 use serde_json::json;
 
 pub(crate) use self::table::table;
-use self::terminal::Terminal;
+pub(crate) use self::terminal::Terminal;
 use super::{Failure, Outcome};
 use crate::args::{arg_of, parsed};
 

@@ -1,4 +1,4 @@
-//! `chronik remote`: the state of the backup, and restoring from it.
+//! `chronik backup`: the state of the backup, and restoring from it.
 
 mod check;
 mod damage;
@@ -18,8 +18,8 @@ pub(crate) use self::window::{may_have_deleted_topics, shorter_window};
 use crate::Outcome;
 
 pub(crate) fn command() -> Command {
-    Command::new("remote")
-        .visible_alias("backup")
+    Command::new("backup")
+        .alias("remote")
         .about("Check the backup in chronik.remote.url, and restore topics from it")
         .subcommand_required(true)
         .arg_required_else_help(true)

@@ -298,8 +298,8 @@ fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
     if let Some((_, path)) = complete.min() {
         return Some(path.join(" "));
     }
-    if matches!(words[..], [_, _, "remote", ..]) && paths.iter().any(|path| path[0] == "remote") {
-        return Some("remote".to_owned());
+    if matches!(words[..], [_, _, "backup", ..]) && paths.iter().any(|path| path[0] == "backup") {
+        return Some("backup".to_owned());
     }
     // Match the first argument against the last word of each command. For example, `chronik status` suggests `chronik
     // cluster status`.
@@ -380,7 +380,7 @@ mod tests {
             ),
             ("group ls", "`chronik group list`"),
             ("topic read a", "`chronik consume`"),
-            ("restore a", "`chronik remote restore`"),
+            ("restore a", "`chronik backup restore`"),
             ("status", "`chronik cluster status`"),
             ("consume a --max-messages 1", "use `--count`"),
             ("consume a --property print.key=true", "use `--show-key`"),

@@ -117,7 +117,7 @@ pub(crate) async fn run(args: &ArgMatches) -> Outcome {
         };
         return Err(failure(format!(
             "the trash has no {of} that this user may undo. It keeps changes for {}, except empty topics and \
-             what a disk had no room for. `chronik undo` lists them, and `chronik remote list` shows what a backup has",
+             what a disk had no room for. `chronik undo` lists them, and `chronik backup list` shows what a backup has",
             span(Duration::from_millis(trash.kept_ms))
         )));
     }

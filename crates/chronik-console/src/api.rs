@@ -9,6 +9,7 @@ mod bodies;
 mod client_metrics;
 mod groups;
 mod history;
+mod manual;
 mod operations;
 mod overview;
 mod rebalances;
@@ -35,6 +36,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
+use chronik_manual::Manual;
 use chronik_registry_client::Registry;
 use chronik_types::NodeId;
 use percent_encoding::percent_decode_str;
@@ -119,6 +121,8 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("GET" "/rights" Read rights::list),
     route!("GET" "/cluster" Read overview::cluster),
     route!("GET" "/connection" Read overview::connection),
+    route!("GET" "/manual" Read manual::page),
+    route!("GET" "/manual/search" Read manual::search),
     route!("GET" "/alerts" Read alerts::list),
     route!("POST" "/alerts/test" Change alerts::test),
     route!("PUT" "/alerts/mutes" Change alerts::mute),
@@ -208,6 +212,7 @@ struct Call {
     clock: Clock,
     read_only_reason: Option<&'static str>,
     listener: ListenerSecurity,
+    manual: Manual,
     /// The `{topic}` of the path; empty if the route has none.
     topic: String,
     query: String,
@@ -277,6 +282,7 @@ impl Api {
                 clock: self.clock.clone(),
                 read_only_reason,
                 listener: self.options.listener.clone(),
+                manual: self.options.manual,
                 topic,
                 query: head.uri.query().unwrap_or_default().to_owned(),
                 body,

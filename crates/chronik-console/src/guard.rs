@@ -34,6 +34,8 @@ pub struct Options {
     pub accepts_tokens: bool,
     /// The security of the node's first Kafka listener.
     pub listener: ListenerSecurity,
+    /// The manual that the console serves.
+    pub manual: chronik_manual::Manual,
 }
 
 /// What a client needs to know about a Kafka listener.

@@ -44,6 +44,8 @@ const VALUE_BYTES_MAX: usize = 32_767;
 const SOURCE_BYTES_MAX: usize = 1_000;
 
 /// How long no record of a recovered topic is deleted by age.
+///
+/// Without this delay, the next retention check could delete the records that were just recovered.
 const KEPT_MS: i64 = 24 * 3_600_000;
 
 type Configs = BTreeMap<String, String>;

@@ -277,6 +277,8 @@ impl ShareGroup {
     }
 
     /// Collects the record that makes `start` the next offset to deliver. Failed jobs stay.
+    ///
+    /// Keeping the failed jobs ensures that a mistaken reset loses none of them.
     pub(crate) fn reset(&self, shared: &mut Shared, now: Now, partition: Partition, start: Offset) {
         let stored = self
             .states

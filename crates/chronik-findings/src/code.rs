@@ -133,11 +133,11 @@ codes! {
             "The schema registry refuses changes, because `_schemas` has unreadable records.",
             "`chronik cluster events --kind registry_read_only --since 7d` says why";
         BUDGET_USED = "budget_used", Warning, Some(10),
-            "A node uses 90 % of a [budget](monitoring-reference.md#budgets). A used-up one can be a problem.",
+            "A node uses 90 % of a [budget](monitoring.md#budgets). A used-up one can be a problem.",
             "`chronik cluster status` lists the budgets that are nearly used up";
         BACKUP_FAILING = "backup_failing", Problem, Some(10),
             "The backup fails or is behind. A node without a store is a warning.",
-            "see `chronik remote status`";
+            "see `chronik backup status`";
         TABLE_FAILING = "table_failing", Problem, Some(16),
             "A table is not written. One that is behind or has a gap is a warning.",
             "see `chronik table status`";
@@ -247,7 +247,8 @@ codes! {
             "remove allow.everyone.if.no.acl.found";
         UNMATCHABLE_ACL = "unmatchable_acl", Note, None,
             "A stored ACL can match no request: its host is a name or an invalid network, its principal is no \
-             `User:` or `Group:`, [groups](security/groups.md) are off, or its topic name contains `*`.",
+             `User:` or `Group:`, [groups](single-sign-on.md#rights-for-groups) are off, or its topic name \
+             contains `*`.",
             "remove or correct the ACL";
         INTERNAL_TOPICS_UNPROTECTED = "internal_topics_unprotected", Note, None,
             "A principal that is no administrator has all rights on internal topics, as an `editor` from before \
@@ -263,7 +264,7 @@ codes! {
             "A node's certificate need not name its host.",
             "remove ssl.endpoint.identification.algorithm";
         NO_HTTP_LOGIN = "no_http_login", Warning, Some(4),
-            "No [HTTP login](security/sasl.md#http) can meet what the Kafka listeners require.",
+            "No [HTTP login](users.md#logins-over-http) can meet what the Kafka listeners require.",
             "have the HTTP listener request client certificates";
         HTTP_CERTIFICATE_LOGIN = "http_certificate_login", Warning, Some(4),
             "A certificate alone is an HTTP login, but no Kafka listener accepts it as one.",
@@ -294,7 +295,7 @@ codes! {
              `chronik txn abort`";
         GROUP_STOPPED = "group_stopped", Warning, Some(0),
             "A group has had no members for 5 minutes while records arrive. It is a note for [jobs and console \
-             consumers](monitoring-reference.md#how-groups-are-evaluated).",
+             consumers](monitoring.md#find-out-why-a-group-lags).",
             "start the consumers, or delete the group";
         GROUP_FALLING_BEHIND = "group_falling_behind", Warning, Some(0),
             "The lag has grown for 30 minutes, or for 6 hours if the rate of writes has doubled or was never \
@@ -427,27 +428,18 @@ mod tests {
 
 <!-- Generated from crates/chronik-findings/src/code.rs: UPDATE_EXPECT=1 cargo t -p chronik-findings reference -->
 
-Each [finding](monitoring.md#findings) has one of these codes. *Alert* is how long it must last before it is sent. \
-Times assume
-the default `chronik.findings.interval.ms`. A client's fault is counted over 5 to 10 minutes, and lasts for 10 \
-minutes after it was last seen,
-or for up to an hour if it keeps returning.
+Each [finding](monitoring.md#findings) has one of these codes. After the code come its severity, and how long it must \
+last before an alert is sent. A finding about a client ends 10 minutes after the fault was last seen, or after up to \
+an hour if the fault keeps returning.
 
-`chronik security check` lists the findings under *Security* and those about certificates, and fails on any of them, \
-also on a note.
-`chronik start` and `chronik config check` print the warnings. A cluster that is open on purpose gets only notes, and \
-none if it listens
-only on loopback.
+`chronik security check` lists the findings under *Security* and those about certificates, and fails on any of them.
 ";
 
     #[test]
     fn the_reference_is_current() {
         let mut page = HEAD.to_owned();
         for codes in ALL.chunk_by(|code, other| code.section == other.section) {
-            page += &format!(
-                "\n## {}\n\n| Code | Severity | Alert | Meaning | Remedy |\n|---|---|---|---|---|\n",
-                codes[0].section
-            );
+            page += &format!("\n## {}\n\n", codes[0].section);
             for Code {
                 name,
                 severity,
@@ -458,12 +450,12 @@ only on loopback.
             } in codes
             {
                 let alert = match delay {
-                    None => "never".to_owned(),
+                    None => "no alert".to_owned(),
                     Some(0) => "at once".to_owned(),
                     Some(rounds) => crate::text::span(i64::from(*rounds) * 30_000),
                 };
                 page += &format!(
-                    "| `{name}` | {} | {alert} | {meaning} | {remedy} |\n",
+                    "- `{name}` ({}, {alert}): {meaning} Remedy: {remedy}.\n",
                     severity.name()
                 );
             }

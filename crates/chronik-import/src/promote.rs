@@ -329,6 +329,8 @@ impl Migration<'_> {
     }
 
     /// Fails if the copy has missed a transaction marker or a tombstone. Returns whether the check had to read records.
+    ///
+    /// Such a topic is never copied again automatically, because that would delete what may be the only other copy.
     async fn check_copy(&self, pending: &Pending, options: PromoteOptions) -> Result<bool, Error> {
         let bounds = self.target.bounds(&pending.partitions).await?;
         if let Some(names) = pending.partitions_where(|at| bounds[at].stable < bounds[at].end)

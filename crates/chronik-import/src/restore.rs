@@ -1,4 +1,4 @@
-//! Fills a cluster from a backup: `chronik remote restore`.
+//! Fills a cluster from a backup: `chronik backup restore`.
 //!
 //! ```text
 //! plan ─► ACLs, settings ─► topics ─► records ─► end open transactions ─► group offsets ─► users, quotas ─► promote

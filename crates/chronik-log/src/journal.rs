@@ -14,8 +14,8 @@
 //!
 //! Maintains invariants I1 and I13. I1: a write is acknowledged only after its sync. I13: corruption is distinguished
 //! from a torn tail. The journal is corrupt if a frame is missing that a later frame's "durable up to" field covers, or
-//! if the journal ends before the sync mark. Any other unreadable end is a torn tail. `docs/format.md` has the byte
-//! layout. Out of scope: the task that writes the journal, which is in `manager/journal_writer.rs`.
+//! if the journal ends before the sync mark. Any other unreadable end is a torn tail. `docs/contributing/format.md`
+//! has the byte layout. Out of scope: the task that writes the journal, which is in `manager/journal_writer.rs`.
 
 pub(crate) mod backlog;
 mod disk_load;

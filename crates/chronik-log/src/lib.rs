@@ -5,8 +5,8 @@
 //! partition. [`inspect`] reads the directory of a stopped node.
 //!
 //! Maintains I1 (nothing acknowledged is lost), I7 (each sequence is stored once), I8 (no aborted or undecided record
-//! for `read_committed`) and I13 (a torn tail is truncated, a hole is reported). File formats: `docs/format.md`.
-//! Out of scope: replication and high watermarks.
+//! for `read_committed`) and I13 (a torn tail is truncated, a hole is reported). File formats:
+//! `docs/contributing/format.md`. Out of scope: replication and high watermarks.
 
 mod batch;
 mod codec_pool;

@@ -560,6 +560,8 @@ impl State {
     /// in-memory recovery point and below the journaled recovery point. It must also be covered by the producer
     /// snapshot that a restart would load.
     fn is_below_recovery_point(&self, next: Offset) -> bool {
+        // The comparison uses the segments of the recovery points, not their offsets. Comparing offsets could allow the
+        // deletion of the segment from which the next recovery starts.
         let below = |segment: Option<Offset>| segment.is_some_and(|segment| next <= segment);
         below(self.checkpoints.recovery_point.segment)
             && below(self.checkpoints.journaled_point.segment)

@@ -1,6 +1,6 @@
 //! Measures the CPU time that validating a produced batch takes with each codec, on Linux.
 //!
-//! `cargo bench -p chronik-protocol --bench validate` prints the table in decision 0015.
+//! Run it with `cargo bench -p chronik-protocol --bench validate`.
 
 use std::hint::black_box;
 

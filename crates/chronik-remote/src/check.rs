@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chronik_io::store::Store;
 use chronik_types::Uuid;
 
-const CONTENT: &[u8] = b"written by chronik remote check, and safe to delete";
+const CONTENT: &[u8] = b"written by chronik backup check, and safe to delete";
 
 /// Returns the operations in the order in which they were tried, each with its result. After a failed put, only the
 /// listing is tried.

@@ -19,6 +19,8 @@ pub enum OnDamage {
 impl OnDamage {
     /// Returns the error as `Ok` if reading may continue, and as `Err` otherwise.
     pub(crate) fn admit(self, error: ArchiveError) -> Result<ArchiveError, ArchiveError> {
+        // A failed request or a newer format is never skipped. A restore from a store that is down would otherwise
+        // leave out records and still report success.
         if self == Self::Skip && error.is_damage() {
             Ok(error)
         } else {

@@ -62,6 +62,8 @@ pub(crate) enum Resumed {
     /// The log contains the manifest's last batch, so the upload continues after it.
     Continued(Draft),
     /// The log has lost records and has no new ones yet. The stored manifest remains current.
+    ///
+    /// The backup may be the only copy of those records, so a restore without options must still return them.
     Shorter,
     /// The log's records differ from the manifest's, so the draft begins a new generation.
     Diverged(Draft),

@@ -40,7 +40,9 @@ impl PlaceholderSecret {
                 "no admin is created from it. If the admin exists, change its password with `chronik user \
                  set-password`. Then correct the setting"
             }
-            Self::ClusterSecret => "rotate the secret (docs/security.md, \"The cluster secret\")",
+            Self::ClusterSecret => {
+                "rotate the secret (see `chronik docs security/the-cluster-secret`)"
+            }
             Self::TokenKey => {
                 "set a random key on all nodes, which invalidates the existing tokens"
             }

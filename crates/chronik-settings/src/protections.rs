@@ -205,7 +205,7 @@ fn refusal(lacking: Protection) -> String {
     format!(
         "the cluster requires {name} of every node, but on this node {cause}; restore the node's former settings. \
          To turn this off for the cluster, first run `chronik security disable {name}` as an admin; if no admin can \
-         log in, see docs/security.md, \"After a lock-out\""
+         log in, see `chronik docs security/after-a-lock-out`"
     )
 }
 

@@ -8,7 +8,7 @@ use chronik_config::{
     TOPIC_CONFIGS, broker_config, is_listed_only_when_set, subjects,
 };
 
-const INTRODUCTION: &str = r#"# Configuration reference
+const INTRODUCTION: &str = r#"# Settings
 
 <!-- Generated from the tables of settings. Update with: UPDATE_EXPECT=1 cargo t -p chronik-settings reference -->
 
@@ -44,15 +44,15 @@ Units work wherever a value is set, also through Kafka's tools. Kafka's `log.ret
 A listener can have its own `ssl.*` and `sasl.*` values: prefix the name with `listener.name.LISTENER.`, or the variable with
 `CHRONIK_LISTENER_NAME_LISTENER_`. `chronik start --set NAME=VALUE` sets any setting except a secret, because other users can read a
 command line.
-A node also reads [Kafka's files and variables](operations.md#using-a-kafka-configuration).
+A node also reads [Kafka's files and variables](operations.md#use-a-kafka-configuration).
 
 `chronik config check FILE` validates a file, `chronik config import server.properties` converts a Kafka broker's
 file, and `chronik config describe` shows the current values and their sources.
 
 ## Node settings
 
-"Live" says whether `chronik config set` changes the setting without a restart. Where Kafka 4.4.0 has a different
-default, it follows in parentheses.
+Each setting has its allowed values, its default, and its flag and variable. "Live" means that `chronik config set`
+changes it without a restart. Where Kafka 4.4.0 has a different default, that is given too.
 "#;
 
 const WITHOUT_EFFECT: &str = "
@@ -61,7 +61,7 @@ const WITHOUT_EFFECT: &str = "
 These are reported by DescribeConfigs and `chronik config describe --all`, so that Kafka tools keep working. Those
 that Kafka can change at run time are validated and stored.
 A node's TOML file rejects them, except for the aliases above and the
-[listener and quorum settings](operations.md#using-a-kafka-configuration) that a node translates at startup.
+[listener and quorum settings](operations.md#use-a-kafka-configuration) that a node translates at startup.
 ";
 
 /// Kafka's defaults for the settings whose default differs in Chronik.
@@ -86,55 +86,54 @@ fn page() -> String {
     [INTRODUCTION, &nodes(), &topics(), &groups(), &no_effect()].concat()
 }
 
+/// One setting's line. Empty facts are left out.
+fn item(name: &str, facts: &[&str], doc: &str) -> String {
+    let mut facts = facts.to_vec();
+    facts.retain(|fact| !fact.is_empty());
+    format!("- `{name}`: {doc} [{}]\n", facts.join("; ")).replace(" []", "")
+}
+
 fn nodes() -> String {
     let mut text = String::new();
     for title in subjects().filter(|title| SETTINGS.iter().any(|s| s.subject == *title)) {
-        text += &format!(
-            "\n### {title}\n\n\
-             | Name and TOML key | Default | Values | Flag and variable | Live | Description |\n\
-             |---|---|---|---|---|---|\n"
-        );
+        text += &format!("\n### {title}\n\n");
         for setting in SETTINGS.iter().filter(|s| s.subject == title) {
-            let flag = setting.flag.map(|flag| format!("`--{flag}`, "));
-            text += &format!(
-                "| `{}` | {} | {} | {}`{}` | {} | {} |\n",
-                setting.name,
-                default(setting.name, setting.default, setting.doc),
-                values(setting),
-                flag.unwrap_or_default(),
-                setting.variable(),
+            let flag = setting.flag.map(|flag| format!("`--{flag}`"));
+            let facts = [
+                &values(setting),
+                &default(setting.name, setting.default, setting.doc),
+                &flag.unwrap_or_default(),
+                &format!("`{}`", setting.variable()),
                 live(setting.name),
-                setting.doc,
-            );
+            ];
+            text += &item(setting.name, &facts, setting.doc);
         }
         let dynamic_only = BROKER_CONFIGS.iter().filter(|c| c.is_cluster_only);
         for config in dynamic_only.filter(|c| c.subject == title) {
-            text += &format!(
-                "| `{}` | {} | {} | none, and not valid in the file | {} | {} |\n",
-                config.name,
-                default(config.name, config.default, config.doc),
-                config.config_type.name().to_lowercase(),
+            let facts: [&str; 3] = [
+                &config.config_type.name().to_lowercase(),
+                &default(config.name, config.default, config.doc),
                 if is_listed_only_when_set(config.name) {
-                    "yes"
+                    "only live"
                 } else {
-                    "`--cluster` only"
+                    "only live, with `--cluster`"
                 },
-                config.doc,
-            );
+            ];
+            text += &item(config.name, &facts, config.doc);
         }
     }
     text
 }
 
+/// The default, unless there is none or the description has it.
 fn default(name: &str, value: &str, doc: &str) -> String {
-    let ours = match value {
-        _ if doc.contains("Default: ") => "see description".to_owned(),
-        "" => "none".to_owned(),
-        value => format!("`{value}`"),
-    };
-    match KAFKA_DEFAULTS.iter().find(|(of, _)| *of == name) {
-        Some((_, kafka)) => format!("{ours} (Kafka: {kafka})"),
-        None => ours,
+    let has_value = !value.is_empty() && !doc.contains("Default: ");
+    let kafka = KAFKA_DEFAULTS.iter().find(|(of, _)| *of == name);
+    match (has_value, kafka) {
+        (true, Some((_, kafka))) => format!("default `{value}` (Kafka: {kafka})"),
+        (true, None) => format!("default `{value}`"),
+        (false, Some((_, kafka))) => format!("Kafka's default: {kafka}"),
+        (false, None) => String::new(),
     }
 }
 
@@ -159,60 +158,54 @@ fn values(setting: &Setting) -> String {
 
 fn live(name: &str) -> &'static str {
     match name {
-        "chronik.log.level" => "as `broker-loggers` with `kafka-configs`",
-        "advertised.listeners" => "`--broker` only",
-        "chronik.durability" => "per topic only",
-        "min.insync.replicas" => "`--cluster` only",
-        _ if broker_config(name).is_some_and(|row| row.effect == Effect::Dynamic) => "yes",
-        _ => "no",
+        "chronik.log.level" => "live as `broker-loggers` with `kafka-configs`",
+        "advertised.listeners" => "live with `--broker`",
+        "chronik.durability" => "live for a topic",
+        "min.insync.replicas" => "live with `--cluster`",
+        _ if broker_config(name).is_some_and(|row| row.effect == Effect::Dynamic) => "live",
+        _ => "",
     }
+}
+
+fn inherits(name: Option<&str>) -> String {
+    name.map(|name| format!("inherits `{name}`"))
+        .unwrap_or_default()
 }
 
 fn topics() -> String {
     let mut text = "\n## Topic settings\n\n\
-        A change takes effect immediately. A topic that sets no value inherits the node setting.\n\n\
-        | Name | Type | Default | Inherits | Description |\n|---|---|---|---|---|\n"
+        A change takes effect immediately. A topic that sets no value inherits the node setting.\n\n"
         .to_owned();
     let effective = TOPIC_CONFIGS.iter();
     for config in effective.filter(|config| config.effect == Effect::Dynamic) {
         let inherited = config.broker_synonym.unwrap_or(config.name);
         let is_effective = Setting::by_name(inherited).is_some()
             || broker_config(inherited).is_some_and(|row| row.is_cluster_only);
-        let inherited = is_effective.then(|| format!("`{inherited}`"));
-        text += &format!(
-            "| `{}` | {} | {} | {} | {} |\n",
-            config.name,
-            config.config_type.name().to_lowercase(),
-            default(config.name, config.default, config.doc),
-            inherited.unwrap_or_default(),
-            config.doc,
-        );
+        let facts: [&str; 3] = [
+            &config.config_type.name().to_lowercase(),
+            &default(config.name, config.default, config.doc),
+            &inherits(is_effective.then_some(inherited)),
+        ];
+        text += &item(config.name, &facts, config.doc);
     }
     text
 }
 
 fn groups() -> String {
     let mut text = "\n## Group settings\n\n\
-        These apply to [consumer](consumer-groups.md#timeouts), [share](share-groups.md) and \
-        [Streams](streams-groups.md) groups, from each member's next request.\n\n\
-        | Name | Default | Inherits | Description |\n|---|---|---|---|\n"
+        These apply to [consumer and Streams groups](consumer-groups.md#timeouts) and to \
+        [share groups](share-groups.md), from each member's next request.\n\n"
         .to_owned();
     for config in GROUP_CONFIGS.iter() {
-        let inherited = config.broker_synonym.map(|name| format!("`{name}`"));
-        text += &format!(
-            "| `{}` | {} | {} | {} |\n",
-            config.name,
-            default(config.name, config.default, config.doc),
-            inherited.unwrap_or_default(),
-            config.doc,
-        );
+        let default = default(config.name, config.default, config.doc);
+        let inherits = inherits(config.broker_synonym);
+        text += &item(config.name, &[&default, &inherits], config.doc);
     }
     text += "\n## Client metrics subscriptions\n\n\
-        They select the [metrics that clients push](console-reference.md#client-metrics).\n\n\
-        | Name | Default | Description |\n|---|---|---|\n";
+        They select the [metrics that clients push](monitoring.md#client-metrics).\n\n";
     for config in CLIENT_METRICS_CONFIGS.iter() {
         let default = default(config.name, config.default, config.doc);
-        text += &format!("| `{}` | {default} | {} |\n", config.name, config.doc);
+        text += &item(config.name, &[&default], config.doc);
     }
     text
 }

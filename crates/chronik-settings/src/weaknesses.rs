@@ -46,7 +46,7 @@ impl NodeConfig {
     /// The message of the finding `no_cluster_secret`.
     pub const NO_CLUSTER_SECRET: &str = "nodes do not authenticate each other, so any process on this machine can \
                                          pose as one, and a cluster with authentication or ACLs admits no new node; \
-                                         add a cluster secret (docs/security.md, \"The cluster secret\")";
+                                         add a cluster secret (see `chronik docs security/the-cluster-secret`)";
 
     /// Returns all findings. `has_internal` is whether the node listens for other nodes. Blocks on the file system.
     pub fn weaknesses(&self, has_internal: bool) -> Vec<Weakness> {

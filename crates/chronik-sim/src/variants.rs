@@ -18,7 +18,7 @@ use crate::{Report, Scenario};
 /// A variant, and where the simulation must find it.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// The variant's name on the command line and in `docs/invariants.md`.
+    /// The variant's name on the command line.
     pub name: &'static str,
     /// The bug.
     pub variant: BrokenVariant,
@@ -245,18 +245,5 @@ mod tests {
         assert!(names_invariant("a panic: I12: appends wait on a replica"));
         assert!(!names_invariant("a panic: Invalid state: closed"));
         assert!(!names_invariant("the clients do not end"));
-    }
-
-    #[test]
-    fn the_page_of_invariants_has_a_row_for_each_case() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/invariants.md");
-        let page = std::fs::read_to_string(path).unwrap();
-        for case in CASES {
-            let name = case.name;
-            let scenario = case.scenario.name();
-            let seeds = case.seeds;
-            let start = format!("| `{name}` | {scenario} | {seeds} |");
-            assert!(page.contains(&start), "no row begins with {start}");
-        }
     }
 }

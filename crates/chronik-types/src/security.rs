@@ -110,6 +110,7 @@ impl Principal {
     }
 }
 
+// Groups are not compared, because ownership, quotas and re-authentication concern the user, whose groups can change.
 impl PartialEq for Principal {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text

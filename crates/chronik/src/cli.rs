@@ -7,7 +7,8 @@ use std::process::ExitCode;
 
 use chronik_cli::Server;
 
-const SERVER: Server = Server {
+static SERVER: Server = Server {
+    manual: crate::manual::MANUAL,
     version: concat!(
         env!("CARGO_PKG_VERSION"),
         " (commit ",

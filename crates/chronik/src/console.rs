@@ -51,6 +51,7 @@ pub(crate) fn of(config: &NodeConfig, is_dev: bool) -> Console {
         mode,
         guard: Guard::new(config.http_host_names()),
         is_dev,
+        manual: crate::manual::MANUAL,
         registry: config.console_registry(),
         provider: config.oidc().map(|oidc| IdentityProvider {
             name: oidc.provider_name,

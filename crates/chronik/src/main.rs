@@ -4,6 +4,7 @@ mod apply;
 mod cli;
 mod console;
 mod logging;
+mod manual;
 mod os;
 mod registry;
 mod tables;

@@ -95,7 +95,7 @@ backup:
   podLabels: {}
   # Whether the nodes may ask instance metadata for an identity, as on GKE.
   instanceCredentials: false
-  # A CronJob that reads and checks the whole backup with `chronik remote verify`, and fails if an object is damaged.
+  # A CronJob that reads and checks the whole backup with `chronik backup verify`, and fails if an object is damaged.
   verify:
     # Such as "0 3 * * 0". Empty: no CronJob.
     schedule: ""

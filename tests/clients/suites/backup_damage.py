@@ -21,7 +21,7 @@ WINDOW = "chronik.remote.restore.window.ms"
 
 
 def remote(context: Context, variables: dict[str, str], *words: str) -> tuple[int, dict, str]:
-    """The exit code, the JSON and the messages of `chronik remote`."""
+    """The exit code, the JSON and the messages of `chronik backup`."""
     command = [context.chronik, "remote", *words, "--json", "--bootstrap", context.bootstrap]
     done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables, timeout=120)
     return done.returncode, json.loads(done.stdout or "{}"), done.stderr

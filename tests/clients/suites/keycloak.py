@@ -23,7 +23,7 @@ from suites.migration_sources import OWN_NODES
 from suites.single_sign_on import Laptop
 
 VERSION, PLAYWRIGHT = "26.7.3", ["playwright==1.66.1", "greenlet==3.5.6"]
-GUIDE = Path(__file__).parents[3] / "docs/security/single-sign-on.md"
+GUIDE = Path(__file__).parents[3] / "docs/single-sign-on.md"
 # The stranger has the name of the cluster's super user.
 GROUPS = {"viewer": ["support"], "editor": ["developers"], "admin": []}
 PASSWORD = "at the provider"

@@ -5,6 +5,7 @@ import datetime
 import decimal
 import io
 import json
+import os
 import re
 import signal
 import struct
@@ -18,12 +19,12 @@ from confluent_kafka import KafkaException, Producer
 from confluent_kafka import schema_registry as sr
 from confluent_kafka.admin import NewTopic
 from far_store import REFUSE
-from harness import RECORDS, Context, eventually, test
+from harness import RECORDS, Context, Started, eventually, test
 from records import Record
 from serializers import connect
 
 from suites import confluent, stores
-from suites.lake import CLIENTS, ENGINES, FAST, GATE_ENGINES, Lake, Row
+from suites.lake import CLIENTS, ENGINES, FAST, GATE_ENGINES, READER, Lake, Row, reader_programs
 from suites.migration import WAIT_SECONDS, read
 from suites.registry import chronik
 
@@ -271,6 +272,40 @@ def types(context: Context, form: str) -> None:
                     # It has no timestamp without a time zone.
                     typed["größe"]["seen"] = typed["größe"]["seen"].removesuffix("+00:00")
                 assert (row["kafka_error"], row["kafka_value_bytes"], typed) == (False, None, expected), (engine, row)
+
+
+@test("tables.secured", RECORDS, seconds_max=300, **SOLE)
+def secured(context: Context) -> None:
+    """The guide's DuckDB example works on a cluster from `cluster init --tables`."""
+    section = (CLIENTS.parents[1] / "docs/tables.md").read_text().split("\n## ")[3]
+    bundle, query = re.search(r"`(cat .*?)`.*```sql\n(.*?)```", section, re.DOTALL).groups()
+    # A generated cluster has fixed ports, so it gets a loopback address of its own.
+    host, folder = f"127.251.{os.getpid() // 250 % 250}.{os.getpid() % 250 + 1}", Path(context.path("secured"))
+    folder.mkdir()
+    env = ["env", "-C", str(folder), f"XDG_CONFIG_HOME={folder}", f"PATH={Path(context.chronik).parent}:/usr/bin:/bin"]
+    with ExitStack() as cleanup:
+        store, (url, variables) = stores.far_store(context, cleanup, "minio")
+        (folder / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
+        (folder / "order.avsc").write_text(json.dumps(record_type("Order", customer="string", cents="long")))
+        context.run([*env, "sh", "-c", f"chronik cluster init --dir prod {host} --tables {url} --environment bucket.env"])
+        start = f"set -a && . prod/{host}/environment && exec chronik start --config prod/{host}/chronik.toml"
+        node = Started(context, [*env, "sh", "-c", start])
+        cleanup.callback(node.program.kill)
+        steps = f"""chronik cluster status --wait-healthy 60s
+            chronik topic create orders --config chronik.table=append
+            chronik schema register orders-value order.avsc
+            echo '{{"customer": "Ada", "cents": 4711}}' | chronik produce orders --encode
+            chronik table status --wait 1m
+            chronik user create ada --role viewer --generate-password --output ada.password
+            {bundle}"""
+        context.run([*env, "sh", "-ec", steps], seconds_max=WAIT_SECONDS)
+        minio = f"'us-east-1', ENDPOINT '{store.url.removeprefix('http://')}', USE_SSL false, URL_STYLE 'path'"
+        filled = {"kafka-1": host, "ACCESS_KEY": stores.ACCOUNT, "SECRET_KEY": stores.SECRET, "'eu-central-1'": minio}
+        filled |= {"USER:PASSWORD": f"ada:{(folder / 'ada.password').read_text().strip()}"}
+        query = re.sub("|".join(filled), lambda found: filled[found[0]], query)
+        reader = [str(reader_programs(False) / "python"), READER, "duckdb", "-"]
+        printed = context.run([*env, "AWS_EC2_METADATA_DISABLED=true", *reader], query.encode()).decode()
+        assert "('Ada', 4711)" in printed, printed
 
 
 @test("tables.guide", RECORDS, seconds_max=900, each=list(READERS), long=["long"], **SOLE)

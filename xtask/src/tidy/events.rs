@@ -29,15 +29,12 @@ struct Event {
 }
 
 impl Event {
-    /// Returns the first three columns of the event's row in the table.
+    /// Returns the start of the event's list item, up to its description.
     fn row(&self, name: &str) -> String {
         let levels: Vec<_> = self.levels.iter().map(String::as_str).collect();
         let fields: Vec<_> = self.fields.iter().map(|f| format!("`{f}`")).collect();
-        format!(
-            "| `{name}` | {} | {} |",
-            levels.join(", "),
-            fields.join(", ")
-        )
+        let facts = format!("{}; {}", levels.join(", "), fields.join(", "));
+        format!("- `{name}` ({}):", facts.trim_end_matches("; "))
     }
 }
 
@@ -90,7 +87,7 @@ fn compare(page: &str, written: &BTreeMap<String, Event>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut documented = BTreeSet::new();
     for (index, line) in page.lines().enumerate() {
-        let Some((name, _)) = line.strip_prefix("| `").and_then(|row| row.split_once('`')) else {
+        let Some((name, _)) = line.strip_prefix("- `").and_then(|row| row.split_once('`')) else {
             continue;
         };
         documented.insert(name);
@@ -113,7 +110,7 @@ fn compare(page: &str, written: &BTreeMap<String, Event>) -> Vec<Finding> {
         let row = event.row(name);
         find(
             0,
-            format!("a row is missing: {row} what it means, and what to do |"),
+            format!("a row is missing: {row} what it means, and what to do"),
         )
     }));
     findings
@@ -209,19 +206,16 @@ mod tests {
 
     #[test]
     fn a_page_with_every_event_is_complete() {
-        let row = "| `full` | error, warn | `available`, `error`, `log` | Free some. |\n";
+        let row = "- `full` (error, warn; `available`, `error`, `log`): Free some.\n";
         assert_eq!(findings_for(CODE, row), Vec::<String>::new());
     }
 
     #[test]
     fn missing_obsolete_and_outdated_rows_are_reported_with_the_expected_row() {
-        let missing = "a row is missing: | `full` | error, warn | `available`, `error`, `log` |";
+        let missing = "a row is missing: - `full` (error, warn; `available`, `error`, `log`):";
         assert!(findings_for(CODE, "")[0].starts_with(missing));
-        let found = findings_for(
-            CODE,
-            "| `full` | warn | `log` | x |\n| `gone` | info |  | y |\n",
-        );
-        assert!(found[0].starts_with("the code says: | `full` | error, warn |"));
+        let found = findings_for(CODE, "- `full` (warn; `log`): x\n- `gone` (info): y\n");
+        assert!(found[0].starts_with("the code says: - `full` (error, warn;"));
         assert_eq!(found[1], "no line of the log is called gone");
     }
 

@@ -10,6 +10,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-types", &[]),
     (VARIANTS, &[]),
     ("chronik-regex", &[]),
+    ("chronik-manual", &[]),
     ("chronik-config", &["chronik-types"]),
     ("chronik-protocol", &["chronik-types"]),
     ("chronik-io", &["chronik-types"]),
@@ -196,6 +197,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-console",
         &[
+            "chronik-manual",
             "chronik-config",
             "chronik-findings",
             "chronik-deletions",
@@ -263,6 +265,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-cli",
         &[
+            "chronik-manual",
             "chronik-config",
             "chronik-findings",
             "chronik-types",
@@ -292,6 +295,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik",
         &[
+            "chronik-manual",
             "chronik-config",
             "chronik-findings",
             "chronik-types",

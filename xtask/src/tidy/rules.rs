@@ -72,6 +72,7 @@ const OUTSIDE: &[&str] = &[concat!("/wo", "rk/"), concat!("../sha", "red")];
 
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = pages_name_real_tests(files);
+    findings.extend(docs_stay_short(files));
     for file in files {
         let mut check = Check {
             file,
@@ -101,8 +102,40 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
+/// The pages that are generated from the code, or checked against it name by name.
+const GENERATED_PAGES: [&str; 5] = ["cli", "configurations", "findings", "log-events", "metrics"];
+
+/// Checks the number of words in `docs` and in the pages beside the README, as `wc -w` counts them.
+fn docs_stay_short(files: &[SourceFile]) -> impl Iterator<Item = Finding> {
+    let pages = files.iter().filter(|file| {
+        file.path.ends_with(".md") && (file.path.starts_with("docs/") || !file.path.contains('/'))
+    });
+    let (generated, written): (Vec<_>, Vec<_>) = pages.partition(|page| {
+        let mut names = GENERATED_PAGES.iter();
+        names.any(|name| page.path == format!("docs/{name}.md"))
+    });
+    let limits = [
+        ("generated", generated, 35_000),
+        ("hand-written", written, 65_000),
+    ];
+    limits.into_iter().filter_map(|(kind, pages, max)| {
+        let words = pages.iter().flat_map(|page| page.text.split_whitespace());
+        let count = words.count();
+        (count > max).then(|| Finding {
+            path: "docs".to_owned(),
+            line: 0,
+            what: format!(
+                "{count} {kind} words, at most {max}: cut facts that readers do not need"
+            ),
+        })
+    })
+}
+
 /// The pages that name the test for each guarantee.
-const TEST_PAGES: &[&str] = &["docs/invariants.md", "docs/scenarios.md"];
+const TEST_PAGES: &[&str] = &[
+    "docs/contributing/invariants.md",
+    "docs/contributing/scenarios.md",
+];
 
 /// Checks that every test named on these pages exists, as a Rust function or as a client test.
 fn pages_name_real_tests(files: &[SourceFile]) -> Vec<Finding> {
@@ -228,11 +261,14 @@ impl Check<'_> {
     }
 
     fn includes_no_page(&mut self) {
+        if self.file.path == "crates/chronik/src/manual.rs" {
+            return;
+        }
         let includes = |line: &str| line.contains("include_str!(\"") && line.contains(".md\")");
         self.find_lines(
             &self.file.text,
             includes,
-            "read the page at run time (chronik_testkit::repository_file): an edit to it must compile nothing",
+            "read the page at run time (chronik_testkit::repository_file): an edit to it must compile only the binary",
         );
     }
 

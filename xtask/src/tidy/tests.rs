@@ -155,6 +155,18 @@ fn a_page_has_one_title() {
 }
 
 #[test]
+fn the_docs_have_a_limit_of_words() {
+    let page = format!("# A\n{}", "word\n".repeat(40_000));
+    assert_no_finding("docs/a.md", &page);
+    assert_finding("docs/cli.md", &page, "40002 generated words");
+    assert_finding(
+        "docs/a.md",
+        &(page + &"word\n".repeat(25_000)),
+        "65002 hand-written",
+    );
+}
+
+#[test]
 fn a_link_leads_to_a_page_and_a_heading_that_exist() {
     let page = |link| format!("# A\n## The `_b`, or c\n[text]({link})\n```sh\n# d\n```\n");
     for link in ["#the-_b-or-c", "../docs/a.md#a", "https://a.example/b.md"] {
@@ -248,7 +260,7 @@ fn dev_dependencies_may_point_to_higher_layers() {
 #[test]
 fn the_invariants_page_names_only_tests_that_exist() {
     let page = |text: &str| SourceFile {
-        path: "docs/invariants.md".to_owned(),
+        path: "docs/contributing/invariants.md".to_owned(),
         text: format!("# A\n{text}\n"),
     };
     let file = |path: &str, text: &str| SourceFile {

@@ -44,7 +44,7 @@ pub(super) const PARTS: &[Part] = &[
 
 pub(super) const NOTES: &str = "\
 Three nodes and the client share one machine. The registry takes over a `_schemas` with ten versions for
-each subject. docs/performance.md describes the method.
+each subject. docs/contributing/measuring.md describes the method.
 
 ";
 

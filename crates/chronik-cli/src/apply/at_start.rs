@@ -388,6 +388,6 @@ async fn backup_to_restore(node: &dyn OwnNode, spec: &Spec) -> Result<Option<Str
         .find(|image| spec.overlaps(image))
         .and_then(MetadataImage::cluster_id);
     Ok(found.map(|id| format!("the store has a backup of the cluster {id} with topics, schemas or users of these \
-                               files. Restore it with `chronik remote restore --from URL --all`, or pass these files \
+                               files. Restore it with `chronik backup restore --from URL --all`, or pass these files \
                                to `chronik apply` to begin without it")))
 }

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chronik_config::name;
-use chronik_config::name::{REMOTE_INSTANCE_CREDENTIALS, REMOTE_URL};
+use chronik_config::name::{REMOTE_INSTANCE_CREDENTIALS, REMOTE_URL, TABLE_URL};
 use chronik_io::store::StoreUrl;
 use chronik_io::text::{decode_config, decode_secret, is_placeholder};
 use chronik_security::sasl::{credentials_file, keys};
 use chronik_settings::Setting;
 use chronik_types::words::shell_word;
-use clap::{ArgMatches, Args as _, Command, ValueHint};
+use clap::{ArgGroup, ArgMatches, Args as _, Command, ValueHint};
 use serde::Serialize;
 
 use crate::args::parsed;
@@ -34,6 +34,7 @@ CHRONIK_ALERTS_URL and CHRONIK_ALERTS_HEARTBEAT_URL set the webhook for alerts, 
 Example: chronik cluster init --dir prod kafka-1 kafka-2 kafka-3 --backup s3://backups/chronik";
 
 #[derive(clap::Args)]
+#[command(group = ArgGroup::new("store").multiple(true))]
 struct Options {
     /// Name or IP address under which clients and nodes reach a host; further names for its certificate follow after
     /// commas
@@ -49,13 +50,16 @@ struct Options {
     #[arg(long, value_name = "RACK,...", value_delimiter = ',')]
     racks: Vec<String>,
     /// Store for the backup, such as `s3://backups/chronik`
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", group = "store")]
     backup: Option<StoreUrl>,
+    /// Store for the topics' Iceberg tables, such as `s3://lake`
+    #[arg(long, value_name = "URL", group = "store")]
+    tables: Option<StoreUrl>,
     /// File with NAME=VALUE lines for the service's environment, such as the bucket's credentials
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     environment: Option<PathBuf>,
-    /// Let the nodes use their machine's cloud identity for the bucket
-    #[arg(long, requires = "backup")]
+    /// Let the nodes use their machine's cloud identity for the buckets
+    #[arg(long, requires = "store")]
     instance_credentials: bool,
     // These two are refused with advice, because their URLs are secrets.
     #[arg(long, hide = true)]
@@ -152,6 +156,9 @@ fn plan_hosts(options: &Options, dir: &Path, name: &str) -> Result<Vec<PlannedHo
     shared.set(name::ALERTS_CLUSTER_NAME, name)?;
     if let Some(url) = &options.backup {
         shared.set(REMOTE_URL, url.to_string())?;
+    }
+    if let Some(url) = &options.tables {
+        shared.set(TABLE_URL, url.to_string())?;
     }
     if options.instance_credentials {
         shared.set(REMOTE_INSTANCE_CREDENTIALS, true)?;
@@ -252,6 +259,7 @@ fn check_repetition(hosts: &[PlannedHost], existing: &[HostFolder]) -> Result<()
         let options = [
             RACK,
             REMOTE_URL,
+            TABLE_URL,
             REMOTE_INSTANCE_CREDENTIALS,
             name::ALERTS_URL,
             name::ALERTS_HEARTBEAT_URL,
@@ -444,16 +452,17 @@ fn warnings(options: &Options, hosts: &[PlannedHost]) -> Vec<String> {
         decisive_rack
             .map(|rack| format!("the cluster stops without the rack {rack}; use three racks")),
     );
-    match &options.backup {
-        Some(StoreUrl::Bucket(_)) if !has_credentials => warnings.push(
-            "the nodes have no credentials for the bucket; repeat this command with --environment FILE, or set \
-             chronik.remote.instance.credentials"
-                .to_owned(),
-        ),
-        Some(StoreUrl::Directory(path)) if hosts.len() > 1 => {
-            warnings.push(format!("all hosts must mount the same file system at {}", path.display()));
+    for store in options.backup.iter().chain(&options.tables) {
+        match store {
+            StoreUrl::Bucket(_) if !has_credentials => warnings.push(format!(
+                "the nodes have no credentials for {store}; repeat this command with --environment FILE, or set \
+                 chronik.remote.instance.credentials"
+            )),
+            StoreUrl::Directory(path) if hosts.len() > 1 => {
+                warnings.push(format!("all hosts must mount the same file system at {}", path.display()));
+            }
+            _ => {}
         }
-        Some(_) | None => {}
     }
     warnings
         .into_iter()

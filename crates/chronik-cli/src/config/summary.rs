@@ -51,7 +51,7 @@ pub(super) fn of(config: &NodeConfig) -> String {
     if let Some(url) = &config.remote_url {
         let interval = span(config.upload_interval);
         text += &format!(
-            "It backs up to {url} every {interval}; `chronik remote check --url {}` tries the store.\n",
+            "It backs up to {url} every {interval}; `chronik backup check --url {}` tries the store.\n",
             shell_word(url)
         );
     }
@@ -153,7 +153,7 @@ mod tests {
                 Client listener: 127.0.0.1:9092.
                 Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 It runs as a single-node cluster: chronik.voters lists no other node.
-                It backs up to s3://backups/chronik every 5 min; `chronik remote check --url s3://backups/chronik` tries the store.
+                It backs up to s3://backups/chronik every 5 min; `chronik backup check --url s3://backups/chronik` tries the store.
             "#]],
         );
         let three = [

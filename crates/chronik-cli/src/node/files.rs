@@ -156,7 +156,8 @@ impl Installation {
                 {
                     return Err(format!(
                         "{} has another cluster secret, with which the node could not reach the others; to rotate the \
-                         secret, set chronik.cluster.previous.secret.file too (docs/security.md)",
+                         secret, set chronik.cluster.previous.secret.file too (see `chronik docs \
+                         security/the-cluster-secret`)",
                         path.display()
                     ));
                 }

@@ -20,13 +20,13 @@ const SEVERITIES: [(&str, Style); 5] = [
 ];
 
 #[derive(Clone, Copy)]
-pub(super) struct Terminal {
-    pub(super) width: usize,
-    has_colours: bool,
+pub(crate) struct Terminal {
+    pub(crate) width: usize,
+    pub(crate) has_colours: bool,
 }
 
 impl Terminal {
-    pub(super) fn of_stdout() -> Option<Self> {
+    pub(crate) fn of_stdout() -> Option<Self> {
         Self::of(io::stdout())
     }
 
@@ -189,7 +189,7 @@ mod tests {
                     to skip it, run `chronik group reset-offsets 'my own billing group' --topic orders:0 --to 6 \
                     --execute` [group_stuck]\n\
                     short\n  \
-                    chronik remote restore --profile production --as orders-newer --no-groups &&";
+                    chronik backup restore --profile production --as orders-newer --no-groups &&";
         expect![[r#"
             warning: group billing is stuck at offset 5; read
                      the record,
@@ -199,7 +199,7 @@ mod tests {
                      --topic orders:0 --to 6 --execute`
                      [group_stuck]
             short
-              chronik remote restore --profile production \
+              chronik backup restore --profile production \
               --as orders-newer --no-groups &&"#]]
         .assert_eq(
             &Terminal {

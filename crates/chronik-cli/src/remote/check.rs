@@ -1,4 +1,4 @@
-//! `chronik remote check`: tests access to the store from this machine.
+//! `chronik backup check`: tests access to the store from this machine.
 
 use chronik_client::ClientOptions;
 use chronik_io::Rng;
@@ -22,8 +22,8 @@ pub(super) fn command() -> Command {
     let command = Command::new("check")
         .about("Try put, ranged get, list and delete on a store, with this shell's credentials")
         .after_help(
-            "`chronik remote status` shows the results of the nodes' own requests. Example:\n  \
-             chronik remote check --url s3://backups/chronik\n\
+            "`chronik backup status` shows the results of the nodes' own requests. Example:\n  \
+             chronik backup check --url s3://backups/chronik\n\
              Exit codes: 0 all work; 1 one fails, or another error.",
         )
         .args(args_of::<Options>())

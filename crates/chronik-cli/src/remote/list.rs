@@ -1,4 +1,4 @@
-//! `chronik remote list`: lists the clusters and topics in a backup store. `chronik-import` does the work.
+//! `chronik backup list`: lists the clusters and topics in a backup store. `chronik-import` does the work.
 
 use chronik_import::{ListedCluster, ListedTopic, list_backups};
 use chronik_io::Clock;
@@ -20,7 +20,7 @@ pub(super) fn command() -> Command {
         .about("List the clusters in a store and their topics, also deleted ones, with the times that can be restored")
         .after_help(
             "With --from it needs no cluster. Example:\n  \
-             chronik remote list --from s3://backups/chronik\n\
+             chronik backup list --from s3://backups/chronik\n\
              Exit codes: 0 listed; 1 a cluster's backup cannot be read, or another error.",
         )
         .args([

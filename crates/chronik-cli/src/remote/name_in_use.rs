@@ -51,13 +51,13 @@ pub(super) async fn advice(args: &ArgMatches, client: &Client, error: &Error) ->
          overwrites the new topic.\n\
          To get the deleted topic back under its name, with the newer records at its end, stop its producers and \
          consumers, and run:\n  \
-         chronik remote status{options} --wait 5m &&\n  \
-         chronik remote restore{options}{store} --as {newer} --no-groups -- {new_id} &&\n  \
+         chronik backup status{options} --wait 5m &&\n  \
+         chronik backup restore{options}{store} --as {newer} --no-groups -- {new_id} &&\n  \
          chronik topic delete{options} {topic} &&\n  \
-         chronik remote restore{options}{store} -- {old_id} &&\n  \
+         chronik backup restore{options}{store} -- {old_id} &&\n  \
          chronik consume{options} {newer} --from-beginning --isolation-level read_committed --no-decode --json | \
          chronik produce{options} {topic} --json --ignore partition\n\
          Consumers then read the newer records again. Delete {newer} once you have checked the result.\n\
-         To only read the deleted records, run `chronik remote restore{options}{store} --as NAME -- {old_id}`"
+         To only read the deleted records, run `chronik backup restore{options}{store} --as NAME -- {old_id}`"
     ))
 }

@@ -1,4 +1,4 @@
-//! `chronik remote restore`: restores topics from a backup into a running cluster. `chronik-import` does the work.
+//! `chronik backup restore`: restores topics from a backup into a running cluster. `chronik-import` does the work.
 
 use chronik_access::Restrictions;
 use chronik_client::ClientOptions;
@@ -87,9 +87,9 @@ pub(super) fn command() -> Command {
         .after_help(
             "It reads the store from this machine, and never overwrites a topic. After an interruption, run it \
              again. Examples:\n  \
-             chronik remote restore --from s3://backups/chronik --all\n  \
-             chronik remote restore orders --at -1h --as orders-before\n  \
-             chronik remote restore --from s3://backups/chronik --all --skip-damaged\n\
+             chronik backup restore --from s3://backups/chronik --all\n  \
+             chronik backup restore orders --at -1h --as orders-before\n  \
+             chronik backup restore --from s3://backups/chronik --all --skip-damaged\n\
              Exit codes: 0 the topics take writes, with --skip-damaged also after a listed loss; 1 an error.",
         )
         .args(args_of::<Options>())

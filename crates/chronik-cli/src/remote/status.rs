@@ -1,4 +1,4 @@
-//! `chronik remote status`: shows which data would be lost right now, and which topics are not backed up.
+//! `chronik backup status`: shows which data would be lost right now, and which topics are not backed up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -119,7 +119,7 @@ fn text(status: &BackupStatus<'_>) -> String {
         (&status.incomplete, "first backup not finished"),
         (
             &status.shortened,
-            "lost records that the backup still has, which `chronik remote restore --as` returns",
+            "lost records that the backup still has, which `chronik backup restore --as` returns",
         ),
     ] {
         lines.extend((!names.is_empty()).then(|| format!("{text}: {}", some_of(names))));

@@ -1,4 +1,4 @@
-//! `chronik remote verify`: reads and checks all backup data that a restore would need. `chronik-import` does the work.
+//! `chronik backup verify`: reads and checks all backup data that a restore would need. `chronik-import` does the work.
 
 use chronik_import::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
 use chronik_io::Clock;
@@ -33,8 +33,8 @@ pub(super) fn command() -> Command {
         .about("Read and check every byte that a restore would need")
         .after_help(
             "With --from it needs no cluster, and it writes nothing. Examples:\n  \
-             chronik remote verify --from s3://backups/chronik\n  \
-             chronik remote verify orders --rate 20MB\n\
+             chronik backup verify --from s3://backups/chronik\n  \
+             chronik backup verify orders --rate 20MB\n\
              Exit codes: 0 all is intact; 1 an object is missing or corrupt, something could not be checked, or \
              another error.",
         )
@@ -88,7 +88,7 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
         let advice = if damaged.iter().all(|object| object.has_intact_copy) {
             "a restore loses nothing, and a running cluster writes new ones"
         } else {
-            "`chronik remote restore --skip-damaged` restores everything else"
+            "`chronik backup restore --skip-damaged` restores everything else"
         };
         problems.push(format!("the backup has {count}; {advice}"));
     }

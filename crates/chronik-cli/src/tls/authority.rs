@@ -67,7 +67,7 @@ impl Authority {
             .ok_or_else(|| format!("{shown} was not created by Chronik; choose another --dir"))?;
         if not_after <= now() {
             return Err(format!(
-                "{shown} has expired; create a new CA in another --dir (docs/security/tls.md, \"Replacing the CA\")"
+                "{shown} has expired; create a new CA in another --dir (see `chronik docs security/replace-the-ca`)"
             ));
         }
         Ok(Self {

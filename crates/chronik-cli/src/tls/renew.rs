@@ -89,7 +89,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     }
     if authority.expires_within(days) {
         warnings.push(
-            "warning: the CA expires then too; replace it (docs/security/tls.md, \"Replacing the CA\")".to_owned(),
+            "warning: the CA expires then too; replace it (see `chronik docs security/replace-the-ca`)".to_owned(),
         );
     }
     output::result_with_warnings(args, &result, &report(&result), &warnings)

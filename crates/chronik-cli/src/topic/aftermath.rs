@@ -88,11 +88,11 @@ impl Aftermath {
             let names = restorable.join(" ");
             let options = repeated_options::of_connection(args);
             note(&format!(
-                "to undo this within the backup's restore window, run `chronik remote restore {names}{options}`"
+                "to undo this within the backup's restore window, run `chronik backup restore {names}{options}`"
             ));
         } else if self.has_backup && deleted.len() > TOPICS_MAX {
             note(
-                "`chronik remote list` shows the deleted topics that `chronik remote restore` can bring back",
+                "`chronik backup list` shows the deleted topics that `chronik backup restore` can bring back",
             );
         }
         if !self.has_clients || deleted.is_empty() {

@@ -46,7 +46,7 @@ pub(crate) async fn await_upload(args: &ArgMatches, client: &Client, names: &[St
     true
 }
 
-/// Starts a backup round, so that `chronik remote list` soon shows the topics as deleted. If that fails, the next
+/// Starts a backup round, so that `chronik backup list` soon shows the topics as deleted. If that fails, the next
 /// regular round records the deletion.
 pub(super) async fn record_deletion(client: &Client) {
     let _ = timeout(SILENCE_MAX, client.begin_backup_round()).await;

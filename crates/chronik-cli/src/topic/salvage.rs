@@ -214,7 +214,7 @@ fn describe(node: NodeId, range: &DamagedRange, now: &str) -> String {
                 is the right store and is mounted".to_owned(),
         0 => "no backup has them".to_owned(),
         stored => format!(
-            "the backup lists {} of them, but its copy is damaged or does not fit this log; try `chronik remote \
+            "the backup lists {} of them, but its copy is damaged or does not fit this log; try `chronik backup \
              restore {} --at {now} --as {} --no-groups`",
             if stored == offsets { "all" } else { "some" },
             shell_word(topic),

@@ -1,4 +1,4 @@
-//! How complete the backup currently is, for `chronik remote status` and the console.
+//! How complete the backup currently is, for `chronik backup status` and the console.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -260,7 +260,7 @@ impl<'a> ShorterWindow<'a> {
              time can be restored"
         );
         match lost {
-            None => text + ". `chronik remote list` shows the deleted topics",
+            None => text + ". `chronik backup list` shows the deleted topics",
             Some(names) if names.is_empty() => text,
             Some(names) => format!("{text}. These deleted topics are lost: {}", some_of(names)),
         }

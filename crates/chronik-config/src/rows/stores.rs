@@ -55,7 +55,7 @@ rows! {
         "The source's own settings when chronik migrate last copied them to an importing topic. The promotion removes \
          it.";
     Topic IMPORT_SOURCE = "chronik.import.source": String = text().listed(Internal),
-        "The topic that chronik migrate copy or chronik remote restore is importing. Until the promotion the topic \
+        "The topic that chronik migrate copy or chronik backup restore is importing. Until the promotion the topic \
          refuses writes, and only the source's log start deletes records. Listed only where it is set.";
     Topic REMOTE_BACKUP = "chronik.remote.backup": bool = boolean().default("true").listed(Feature),
         "Whether the topic is backed up to the nodes' chronik.remote.url. Listed only where it is set.";

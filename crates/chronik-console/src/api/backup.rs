@@ -109,9 +109,9 @@ fn restore_command(topic: &CatalogTopic, is_unique: bool, is_taken: bool) -> Str
         topic.id.to_string()
     };
     if is_taken {
-        format!("chronik remote restore {selector} --as {stem}-restored")
+        format!("chronik backup restore {selector} --as {stem}-restored")
     } else {
-        format!("chronik remote restore {selector}")
+        format!("chronik backup restore {selector}")
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
             let mut topic = CatalogTopic::unnamed(id, 1);
             topic.name = name.to_owned();
             let command = restore_command(&topic, is_unique, is_taken);
-            command["chronik remote restore ".len()..].replace(&id.to_string(), "ID")
+            command["chronik backup restore ".len()..].replace(&id.to_string(), "ID")
         };
         assert_eq!(command("orders", true, false), "orders");
         assert_eq!(command("orders", false, false), "ID");

@@ -10,6 +10,7 @@ import { ConnectPage } from "./pages/connect";
 import { GroupPage } from "./pages/group";
 import { GroupsPage } from "./pages/groups";
 import { LoginPage } from "./pages/login";
+import { ManualPage } from "./pages/manual";
 import { OverviewPage } from "./pages/overview";
 import { SecurityPage } from "./pages/security";
 import { SettingsPage } from "./pages/settings";
@@ -23,6 +24,7 @@ import { href, useLocation } from "./route";
 import { SessionContext, useSession } from "./session";
 import { finishSignOn, isCallback, promptAtNextSignOn } from "./single-sign-on";
 import "./style.css";
+import "./pages/manual.css";
 import "./pages/records/records.css";
 import "./pages/subject/subject.css";
 import { Account, AccountNotices } from "./ui/account";
@@ -45,6 +47,7 @@ const SECTIONS: [IconName, string, string][] = [
   ["security", "Security", "s"],
   ["settings", "Settings", "c"],
   ["connect", "Connect", "n"],
+  ["manual", "Manual", "m"],
 ];
 
 function App({ signOnError }: { signOnError?: string }): JSX.Element | null {
@@ -95,6 +98,8 @@ function Page(): JSX.Element {
       return <AlertsPage />;
     case "connect":
       return <ConnectPage tab={name || "java"} />;
+    case "manual":
+      return <ManualPage page={name || "index"} anchor={tab ?? ""} />;
     case "why":
       return <WhyPage tab={name || "events"} />;
     case "undo":

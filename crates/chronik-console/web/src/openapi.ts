@@ -661,10 +661,20 @@ export const routes = {
     query: "topic",
     response: topicTraffic,
   },
-  "GET /backup": { summary: "The backup's status, as chronik remote status --json", response: backup },
+  "GET /backup": { summary: "The backup's status, as chronik backup status --json", response: backup },
   "GET /backup/deleted-topics": {
     summary: "The deleted topics that can be restored, the newest first; reads the store",
     response: items(deletedTopic),
+  },
+  "GET /manual": { summary: "A page of the manual", query: "name", response: object({ html: string }) },
+  "GET /manual/search": {
+    summary: "The sections of the manual that fit some words, the best first",
+    options: { q: "The words, or the name of a setting, finding, event or metric." },
+    response: object({
+      items: array(
+        object({ page: string, title: string, heading: string, anchor: string, name: maybeString, html: string }),
+      ),
+    }),
   },
   "GET /trash": { summary: "The changes that the user can undo, the newest first", response: trash },
   "POST /trash/undo": {

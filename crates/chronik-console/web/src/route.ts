@@ -55,3 +55,6 @@ export const topicHref = (topic: string, tab = "records", parameters?: Parameter
 export const subjectHref = (subject: string, tab = "versions", parameters?: Parameters): string =>
   href(["schemas", subject, tab], parameters);
 export const groupHref = (group: string): string => href(["groups", group]);
+/** `name` is a setting, finding, event or metric in that section of the page. */
+export const manualHref = (page: string, anchor = "", name?: string): string =>
+  href(["manual", page, anchor], { name });

@@ -361,6 +361,24 @@ test("a very large record is shown in parts, and a phone's width needs no scroll
   await page.setViewportSize({ width: 1360, height: 820 });
 });
 
+test("the manual is searched, and a setting leads to its place in it", async () => {
+  await tab.go("manual");
+  await tab.shoot("manual");
+  await page.getByRole("link", { name: "Set up a production cluster" }).click();
+  await tab.sees("1. Generate the cluster");
+  await tab.shoot("manual-page");
+  await page.getByLabel("Search the manual").fill("renew certificates");
+  const result = page.locator(".result h2").getByRole("link", { name: "Renew the certificates" }).first();
+  await result.waitFor();
+  await tab.shoot("manual-search");
+  await result.click();
+  await page.locator("h2.linked", { hasText: "Renew the certificates" }).waitFor();
+  await tab.go("topics/single/settings");
+  await page.getByRole("link", { name: "min.insync.replicas", exact: true }).click();
+  await page.locator("li.linked", { hasText: /^min.insync.replicas: .*inherits/ }).waitFor();
+  await tab.shoot("manual-setting");
+});
+
 test("the overview shows health and live traffic", async () => {
   const stop = new AbortController();
   const trading = shop.trade(stop.signal);

@@ -77,7 +77,7 @@ impl Restore<'_> {
         );
         if skips_damage && !begun.is_empty() {
             warn(format!(
-                "resuming {begun}: chunks that an earlier run has skipped are not listed again, but `chronik remote \
+                "resuming {begun}: chunks that an earlier run has skipped are not listed again, but `chronik backup \
                  verify` lists them"
             ));
         }

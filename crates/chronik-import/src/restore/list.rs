@@ -1,4 +1,4 @@
-//! Lists the backups in a store, for `chronik remote list`. Reads no records.
+//! Lists the backups in a store, for `chronik backup list`. Reads no records.
 
 use chronik_io::Clock;
 use chronik_io::store::Store;

@@ -115,7 +115,7 @@ fn all<'a>(
         );
         observer.warning(&format!(
             "not restored, because they were deleted within the restore window, or an earlier restore has taken \
-             their name: {names}. `chronik remote list` shows all, and an id restores one"
+             their name: {names}. `chronik backup list` shows all, and an id restores one"
         ));
     }
     chosen

@@ -50,7 +50,7 @@ impl Source {
         check_time(at, archive.horizon().await?)?;
         Err(Error::Failed(match at {
             Some(at) => format!(
-                "the backup of cluster {id} begins after {}; `chronik remote list` shows the times that can be \
+                "the backup of cluster {id} begins after {}; `chronik backup list` shows the times that can be \
                  restored, and a time without a zone is UTC",
                 rfc3339(at.as_millis())
             ),

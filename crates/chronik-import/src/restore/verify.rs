@@ -1,4 +1,4 @@
-//! Reads and checks every byte that a restore would need: `chronik remote verify`.
+//! Reads and checks every byte that a restore would need: `chronik backup verify`.
 //!
 //! The cluster may keep writing and deleting during the check, so damage is reported only if the affected manifest
 //! still exists afterwards.
@@ -124,7 +124,7 @@ pub async fn verify_backups(
     let unmatched = verifier.unmatched.take();
     if !unmatched.is_empty() && result.errors.is_empty() {
         result.errors.push(format!(
-            "the backup has no topic {}; `chronik remote list` shows its topics",
+            "the backup has no topic {}; `chronik backup list` shows its topics",
             some_of(unmatched)
         ));
     }

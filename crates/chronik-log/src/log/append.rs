@@ -416,6 +416,8 @@ impl PartitionLog {
     /// Moves an existing directory with this log's name out of the way. If the directory is left over from a log
     /// creation that never became durable, it is deleted. If it has another topic id, it is kept as a stray directory,
     /// as in Kafka.
+    ///
+    /// This must happen before the first write, or a restart would load the leftover files as closed segments.
     fn clear_leftover_dir(&self) -> Result<(), FileError> {
         // An empty directory, or a `partition.metadata` without an id, means that a crash interrupted the creation of a
         // log.

@@ -188,8 +188,8 @@ impl PartitionLog {
             .sum()
     }
 
-    /// For each segment, the time after which `retention.ms` deletes it, the offset after it, and its size. A segment is
-    /// never deleted before those in front of it.
+    /// For each segment, the time after which `retention.ms` deletes it, the offset after it, and its size. A segment
+    /// is never deleted before those in front of it.
     #[must_use]
     pub fn expiries(&self) -> Vec<(Timestamp, Offset, u64)> {
         let state = self.lock();

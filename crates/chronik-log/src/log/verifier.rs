@@ -335,6 +335,7 @@ impl Verifier {
         let _waiting = self.env.waiting_for(WaitCause::DiskRead);
         let read = match self.medium {
             Medium::PageCache => self.file.read_at(buffer, position),
+            // An intact copy in the page cache would hide damage on the device.
             Medium::Device => self.file.read_uncached(buffer, position),
         };
         match read {

@@ -109,7 +109,7 @@ impl RaftNode {
                 event = "metadata_diverged",
                 %member,
                 "this node and that member have committed different metadata, and refuse each other: {CAUSE}. Choose \
-                 the history to keep (docs/recovery.md, \"Two histories\")"
+                 the history to keep (see `chronik docs failover/two-histories`)"
             );
         }
     }
@@ -171,7 +171,7 @@ impl RaftNode {
                 event = "vote_withheld",
                 %member,
                 "not voting for a node that lacks metadata which that member has committed. If no controller is \
-                 elected, the voters are older copies: stop that member, and see \"Two histories\" in docs/recovery.md"
+                 elected, the voters are older copies: stop that member, and see `chronik docs failover/two-histories`"
             );
         }
         Err(RpcError::DivergedHistory)
@@ -214,8 +214,8 @@ impl RaftNode {
         let reason = format!(
             "the metadata in {} differs from that of the controller, node {controller}, after entry {fork}: {CAUSE}. \
              Nothing was deleted, and this directory may have topics and records that the cluster lacks. To go back \
-             to them, follow \"Two histories\" in docs/recovery.md. To give them up: Move the data directory aside \
-             and restart",
+             to them, follow `chronik docs failover/two-histories`. To give them up: Move the data directory \
+             aside and restart",
             self.inner.dir.display()
         );
         self.inner

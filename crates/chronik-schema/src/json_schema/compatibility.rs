@@ -6,7 +6,7 @@
 //! no stack, and no pair is explored twice. A second pass follows the refuted pairs from the root and reports them with
 //! their paths.
 //!
-//! `docs/schema-formats.md` lists the changes that pass the check although they can make a value invalid.
+//! `docs/schema-registry.md` lists the changes that pass the check although they can make a value invalid.
 
 mod arrays;
 mod combined;

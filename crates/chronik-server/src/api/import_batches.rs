@@ -73,7 +73,7 @@ impl Handler for ImportBatches {
             tokio::time::sleep(EVICTION_POLL).await;
         }
         let timed_out = || {
-            let text = "the import waits until earlier records are uploaded and evicted; see `chronik remote status`";
+            let text = "the import waits until earlier records are uploaded and evicted; see `chronik backup status`";
             Err(Failure::with(ErrorCode::RequestTimedOut, text))
         };
         let begun = begun

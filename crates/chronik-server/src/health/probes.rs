@@ -20,6 +20,8 @@ use super::wire::Report;
 use crate::peer::link::PADDING;
 use crate::peer::{Channel, ProbeConnection};
 
+/// The size of a regular probe. Small messages on an open connection can pass a link that drops large packets or
+/// refuses new connections. Replication and failovers need both, so the probes test both.
 const PROBE_BYTES: usize = 1600;
 /// A probe is sent with every second sample.
 const SAMPLES_PER_PROBE: u64 = 2;

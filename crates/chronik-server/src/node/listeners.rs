@@ -122,7 +122,8 @@ pub(super) fn log_addresses(
                 kafka = %address,
                 listener = %listener.name,
                 %protocol,
-                "a listener that other machines can reach accepts clients without authentication; see docs/security.md"
+                "a listener that other machines can reach accepts clients without authentication; see \
+                 `chronik docs security`"
             );
         }
     }
@@ -131,7 +132,8 @@ pub(super) fn log_addresses(
         tracing::info!(
             event = "security_inferred",
             settings = inferred,
-            "these settings are not set, and are turned on for the cluster's admin or its TLS; see docs/security.md"
+            "these settings are not set, and are turned on for the cluster's admin or its TLS; see \
+             `chronik docs security`"
         );
     }
     if let Some(address) = registry {

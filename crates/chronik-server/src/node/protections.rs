@@ -39,8 +39,8 @@ pub async fn find_protections(env: &Env, config: &NodeConfig) -> Option<Protecti
     if !needs_others {
         return stored;
     }
-    // Unless the node is set to connect with TLS, whether the cluster has TLS between its nodes is part of the question,
-    // so both ways are tried. The handshake reveals no secret, and a node that requires TLS refuses plaintext.
+    // A node that is not set to connect with TLS cannot know whether the others use it, so it tries both ways. The
+    // handshake reveals no secret, and a node that requires TLS refuses plaintext.
     let with_tls = NodeTls::load_for_peers(config).ok().map(Some);
     let in_plaintext = (config.internal_tls < InternalTls::Connect).then_some(None);
     for tls in with_tls.into_iter().chain(in_plaintext) {

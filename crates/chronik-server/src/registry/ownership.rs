@@ -126,8 +126,8 @@ impl Registry {
         let text = match response.as_deref() {
             Some([]) => return Ok(()),
             Some(reason) => format!(
-                "Records could be read with the wrong schema, because {}. Nothing was changed. See \"Unreadable \
-                 records\" in docs/schema-registry.md.",
+                "Records could be read with the wrong schema, because {}. Nothing was changed. See \
+                 `chronik docs schema-registry/unreadable-records`.",
                 String::from_utf8_lossy(reason)
             ),
             None => format!(

@@ -118,7 +118,7 @@ pub(super) fn carry_out(context: &Context, led: &LedPartition, effect: Effect) {
                 partition = %partition.name(),
                 log_end = %partition.log_offsets().log_end,
                 %backup_end,
-                "the log has lost records that the backup has; they stay there, and `chronik remote restore --as` \
+                "the log has lost records that the backup has; they stay there, and `chronik backup restore --as` \
                  returns them"
             );
         }

@@ -215,7 +215,7 @@ impl From<&ProduceError> for Failure {
             ProduceError::Importing => Self::with(
                 ErrorCode::PolicyViolation,
                 "the topic is being imported, and is read-only until `chronik migrate promote` or the end of \
-                 `chronik remote restore`",
+                 `chronik backup restore`",
             ),
             ProduceError::Closed => Self::bare(ErrorCode::NotLeaderOrFollower),
             ProduceError::NotImporting => Self::bare(ErrorCode::PolicyViolation),

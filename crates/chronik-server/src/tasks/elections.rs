@@ -15,6 +15,8 @@ use chronik_types::CollectBTree;
 use crate::broker::{Broker, log_tails};
 
 /// How long an election waits for replicas that have not responded, because their nodes may still be starting.
+///
+/// The wait is bounded, so that a power cut needs no operator if one machine stays off.
 const REPLICA_WAIT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
 /// The maximum number of partitions in one request. The metadata records for all these partitions must fit into one

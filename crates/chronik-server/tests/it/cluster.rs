@@ -146,7 +146,7 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
     ready(&[&one, &two, &three]).await;
 
     // Every node reports all brokers and topics, regardless of which node received the CreateTopics request (scenarios
-    // S2 and S3 of `docs/scenarios.md`).
+    // S2 and S3 of `docs/contributing/scenarios.md`).
     for (number, node) in [&one, &two, &three].into_iter().enumerate() {
         let name = format!("through-{number}");
         let topic = new_topic(&name, 3, 1);

@@ -21,7 +21,7 @@ use crate::world::{Stuck, World};
 const REFUSAL: &str = "Move the data directory aside and restart";
 /// The message that a node logs when it cannot join a cluster that has no majority.
 const NO_MAJORITY: &str = "needs a majority of the voters";
-/// The alignment of journal frames, and the magic numbers of journal files and frames (`docs/format.md`).
+/// The alignment of journal frames, and the magic numbers of journal files and frames (`docs/contributing/format.md`).
 const FRAME_ALIGN: usize = 4096;
 const FILE_MAGIC: &[u8] = b"CHRJ";
 const FRAME_MAGIC: &[u8] = b"CHJF";

@@ -1,4 +1,4 @@
-//! The numbered scenarios of `docs/scenarios.md`, on simulated nodes.
+//! The numbered scenarios of `docs/contributing/scenarios.md`, on simulated nodes.
 //!
 //! All times are virtual and determined by the seed, so a time limit is met either in every run or in none.
 

@@ -1,4 +1,4 @@
-//! The backup of one node, and `chronik remote`: what is uploaded, refused and reported.
+//! The backup of one node, and `chronik backup`: what is uploaded, refused and reported.
 //!
 //! The client test `backup.restores` covers the main path, with three nodes, real clients and killed leaders.
 
@@ -134,7 +134,7 @@ impl Site {
         .wait()
     }
 
-    /// Runs a `chronik remote` command that reads only the store.
+    /// Runs a `chronik backup` command that reads only the store.
     fn inspect(&self, words: &str) -> Ended {
         let options = ["--from", self.store.to_str().unwrap(), "--json"];
         Running::start(self.dir.path(), &format!("remote {words}"), &options).wait()

@@ -215,9 +215,10 @@ async fn every_kafka_configuration_is_described_with_its_type_default_and_flags(
     for line in &differences {
         let name = line.split([' ', ':']).nth(1).unwrap();
         assert!(page.contains(&format!("`{name}`")), "{line}");
-        let start = format!("| `{name}` |");
+        let start = format!("- `{name}`:");
         let row = rows.clone().find(|row| row.starts_with(&start));
-        assert!(row.unwrap().contains(" (Kafka: "), "{line}");
+        let mut notes = [" (Kafka: ", "Kafka's default: "].iter();
+        assert!(notes.any(|note| row.unwrap().contains(note)), "{line}");
     }
 }
 

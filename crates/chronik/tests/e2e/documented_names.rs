@@ -8,7 +8,7 @@ use crate::node::{Node, data_dir};
 
 const PAGES: [&str; 5] = ["cli", "configurations", "findings", "log-events", "metrics"];
 
-/// The names in the first column of a page's tables, without labels or values. A flag follows the name of its command.
+/// The names with which a page's list items begin, without labels or values. A flag follows the name of its command.
 fn names(page: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let mut scope = page.to_owned();
@@ -17,10 +17,20 @@ fn names(page: &str) -> BTreeSet<String> {
             scope = heading.to_owned();
             names.insert(scope.clone());
         }
-        let cell = line
-            .strip_prefix("| ")
-            .and_then(|row| row.split(" | ").next());
-        let quoted = cell.unwrap_or_default().split('`').skip(1).step_by(2);
+        // The other spellings of this option stand once, under "Common options".
+        let line = line.replace("`--bootstrap`", "`-b --bootstrap --bootstrap-server`");
+        let start = line
+            .strip_prefix("- ")
+            .or_else(|| line.strip_prefix("| "))
+            .and_then(|item| {
+                item.split(": ")
+                    .next()?
+                    .split(" | ")
+                    .next()?
+                    .split("` (")
+                    .next()
+            });
+        let quoted = start.unwrap_or_default().split('`').skip(1).step_by(2);
         let words =
             quoted.flat_map(|text| text.split(['{', '=']).next().unwrap().split([' ', ',']));
         let words =

@@ -30,6 +30,7 @@ mod journal_dir;
 mod kcat;
 mod kill;
 mod large_requests;
+mod manual;
 mod memory;
 mod migrate;
 mod mistakes;

@@ -78,7 +78,7 @@ fn the_changelog_the_chart_and_the_compose_files_name_this_version() {
     for (page, text) in [
         ("CHANGELOG.md", &format!("\n## {version}")),
         (
-            "docs/deployment.md",
+            "docs/containers.md",
             &format!("localhost/chronik:{version}"),
         ),
         (

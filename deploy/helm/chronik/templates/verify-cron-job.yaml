@@ -2,7 +2,7 @@
 {{- $schedule := include "chronik.text" (($backup.verify).schedule | default "") }}
 {{- if $schedule }}
 {{- $url := required "backup.verify.schedule needs backup.url" $backup.url }}
-{{- $args := list "remote" "verify" "--quiet" "--from" $url }}
+{{- $args := list "backup" "verify" "--quiet" "--from" $url }}
 {{- if include "chronik.isTrue" $backup.instanceCredentials }}
 {{- $args = append $args "--instance-credentials" }}
 {{- end }}

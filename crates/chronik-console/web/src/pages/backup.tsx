@@ -89,7 +89,7 @@ function Status({ backup }: { backup: Backup }): JSX.Element {
       )}
       {backup.shortened_partitions.length > 0 && (
         <Notice tone="warn">
-          These partitions have lost records that the backup still has, which <code>chronik remote restore --as</code>{" "}
+          These partitions have lost records that the backup still has, which <code>chronik backup restore --as</code>{" "}
           returns: {backup.shortened_partitions.join(", ")}
         </Notice>
       )}

@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import type { Response } from "../openapi";
-import { groupHref, topicHref } from "../route";
+import { groupHref, manualHref, topicHref } from "../route";
 import { Badge, type Children, Message, type Tone } from "./basics";
 import { Cause } from "./cause";
 import { Time } from "./time";
@@ -51,12 +51,9 @@ export function FindingRow({ finding, children }: { finding: Finding } & Childre
       badge={severity}
       title={title}
       note={
-        (note || children) && (
-          <>
-            {note}
-            {children}
-          </>
-        )
+        <>
+          {note} <a href={manualHref("findings", "", finding.code)}>Read about {finding.code}</a> {children}
+        </>
       }
     />
   );

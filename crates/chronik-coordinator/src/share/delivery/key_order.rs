@@ -152,6 +152,9 @@ impl Delivery {
     }
 
     /// The available records that wait for no other record, in ascending order.
+    ///
+    /// A record waits until the previous record with its key is finished, even within one fetch. A member that held
+    /// both could accept the second and release the first.
     fn ready(&self) -> impl Iterator<Item = i64> {
         self.unblocked(i64::MIN..i64::MAX).filter(|offset| {
             let run = self.runs.range(..=offset).next_back();

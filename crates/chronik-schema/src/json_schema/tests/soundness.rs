@@ -1,6 +1,6 @@
 //! Checks on generated schemas of every draft that a change reported as compatible makes no value invalid.
 //!
-//! Confluent's rules allow some unsound changes (`docs/schema-formats.md`). To avoid them, the generator writes no
+//! Confluent's rules allow some unsound changes (`docs/schema-registry.md`). To avoid them, the generator writes no
 //! `default`, always sets the `type` that a keyword applies to, and closes or constrains any object with patterns. The
 //! rules also allow overlapping branches in the reader's `oneOf`, so the test validates the reader's `oneOf` as an
 //! `anyOf`.

@@ -322,6 +322,7 @@ impl Exchange<'_> {
     ) {
         let node = &self.context.node;
         // The partition that has waited longest comes first, so that none is starved.
+        // A rotation by request count could fall into step with a client's pattern of fetches and acknowledgements.
         partitions.sort_by_cached_key(|partition| partition.last_turn());
         for partition in partitions {
             // The configuration is read again, because an outdated one would turn key order off.

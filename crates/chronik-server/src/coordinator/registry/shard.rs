@@ -169,7 +169,7 @@ impl CoordinatorShard for RegistryShard {
                 event = "registry_read_only",
                 reason,
                 "the schema registry refuses changes, because it could give out an id twice; see \
-                 docs/schema-registry.md"
+                 `chronik docs schema-registry/unreadable-records`"
             );
         } else {
             self.due = super::batches(self.state.missing_id_records()).into();

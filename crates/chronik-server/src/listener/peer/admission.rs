@@ -78,7 +78,7 @@ impl Admission {
 pub(super) fn refusal(member: Member) -> String {
     format!(
         "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to \
-         the running nodes (docs/security.md, \"The cluster secret\"), and start the new node with \
+         the running nodes (see `chronik docs security/the-cluster-secret`), and start the new node with \
          --cluster-secret-file; if instead it is a controller that joined while the refusing node was down, restart \
          it so that an older member takes over"
     )

@@ -98,6 +98,9 @@ impl ReplicaManager {
             &settings.throttle_lists,
             id,
         ));
+        // A role is taken only once the metadata has this process's registration, which raises the leader epochs of the
+        // partitions that it led. A leader that restarted with a shorter log could otherwise write different records at
+        // the same epoch and offset.
         if let Some(broker_epoch) = broker_epoch {
             // The error is ignored, because a log that cannot be read now is checked again at its next change of role.
             let _ = partition.log.reject_later_epoch(state.leader_epoch);

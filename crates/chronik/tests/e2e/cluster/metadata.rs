@@ -1,4 +1,4 @@
-//! The metadata scenarios of `docs/scenarios.md`: how metadata is written, and that it reaches every node.
+//! The metadata scenarios of `docs/contributing/scenarios.md`: how metadata is written, and that it reaches every node.
 
 use std::collections::BTreeSet;
 

@@ -65,6 +65,48 @@ fn the_commands_about_scaling_work_as_written() {
 const DEFAULT_PORTS: &str = "export CHRONIK_LISTENERS=127.0.0.1:9092 CHRONIK_BOOTSTRAP=127.0.0.1:9092 \
     CHRONIK_HTTP_LISTENER=127.0.0.1:9080\n";
 
+/// The pages whose `sh` blocks need more than one node, or another program. Each has a test of its own.
+const PAGES_WITH_OWN_TEST: [&str; 10] = [
+    "backup",
+    "cluster",
+    "failover",
+    "migration",
+    "production",
+    "scaling",
+    "schema-registry",
+    "security",
+    "single-sign-on",
+    "tables",
+];
+
+#[test]
+fn the_commands_of_every_other_page_work_as_written() {
+    let node = "chronik start --data-dir .node --registry 127.0.0.1:8081 2>.log &\nchronik health --wait 60s\n";
+    let mut count = 0;
+    for (name, page) in crate::manual::pages() {
+        let script = blocks(&page, "sh");
+        if script.is_empty() || PAGES_WITH_OWN_TEST.contains(&name.as_str()) {
+            continue;
+        }
+        if script.contains("chronik cluster init") {
+            let script = script.replace("127.0.0.", "$net.");
+            run(OWN_LOOPBACK_NETWORK.to_owned() + &with_fixed_ports(&script));
+        } else {
+            run(format!("{DEFAULT_PORTS}{node}{script}"));
+        }
+        count += 1;
+    }
+    assert!(count >= 12, "only {count} pages have commands");
+}
+
+/// Writes the ports of a generated cluster in a form that [`run`] does not replace.
+pub(super) fn with_fixed_ports(script: &str) -> String {
+    let ports = [9092, 9080, 8081].iter();
+    ports.fold(script.to_owned(), |script, port| {
+        script.replace(&format!(":{port}"), &format!(":$(({port:#x}))"))
+    })
+}
+
 #[test]
 fn the_first_steps_of_the_tables_guide_write_a_row() {
     let page = repository_file("docs/tables.md");
@@ -90,7 +132,7 @@ fn the_first_steps_of_the_backup_guide_restore_a_deleted_topic() {
 #[test]
 fn the_commands_about_a_lost_majority_work_as_written() {
     let (start, _) = PAGE.split_once("### Try a rolling restart").unwrap();
-    let recovery = repository_file("docs/recovery.md");
+    let recovery = repository_file("docs/failover.md");
     let printed = run(blocks(start, "sh") + &blocks(&recovery, "sh"));
     for text in [
         "dry run: nothing",
@@ -141,34 +183,66 @@ fn the_security_guide_leads_to_a_secured_cluster_on_one_machine() {
 
 #[test]
 fn the_security_guide_secures_a_running_cluster_while_clients_run() {
-    let (_, running_cluster) = SECURITY.split_once(RUNNING_CLUSTER).unwrap();
-    let (running_cluster, rotation) = running_cluster
-        .split_once("\n## The cluster secret")
-        .unwrap();
-    let check = "chronik security check\n";
-    let script = blocks(running_cluster, "sh")
-        .replace(
-            ". $CHECKOUT/tests/cluster/securing.sh",
-            &repository_file("tests/cluster/securing.sh"),
-        )
-        .replace(check, &(blocks(rotation, "sh") + check));
-    let refused = "chronik topic list --profile open || true\n\
-        chronik topic list --profile admin --security-protocol SSL || true\n";
-    let script = script.replace("stop new\n", &format!("{refused}stop new\n"));
-    // Until the application has a login, its anonymous requests reach the registry through every node.
-    let anonymous = "&& { [ -e new.pid ] || curl -fsS 127.0.0.1:8081/subjects 127.0.0.1:8082/subjects \
-                     127.0.0.1:8083/subjects; }";
-    let restarted = "start \"$@\" &&\n    chronik cluster status --wait-healthy 60s";
-    let printed = run(script.replace(restarted, &format!("{restarted} {anonymous}")));
+    // The test's own commands at each heading. The cluster has no secret, and gets one in the first two restarts.
+    let between = [
+        (
+            "### 1.",
+            r#"head -c 24 /dev/urandom | base64 >cluster.secret && chmod 600 cluster.secret
+            echo 'chronik.cluster.secret.file = "/etc/chronik/cluster.secret"' | edit
+            echo 'chronik.cluster.previous.secret = "none"' | edit"#,
+        ),
+        (
+            "### 2.",
+            r#"echo '-chronik.cluster.previous.secret = "none"' | edit"#,
+        ),
+        ("### 3.", "./check"),
+        (
+            "### 4.",
+            r#"application new --command-config shop.properties
+            stop old
+            password=$(sed -n 's/.*password="\(.*\)";/\1/p' shop.properties)
+            curl -fsS --noproxy '*' --cacert pki/ca.pem --user "shop:$password" https://$net.1:8081/subjects"#,
+        ),
+        (
+            "## After a lock-out",
+            "./check
+            chronik topic list --profile open || true
+            chronik topic list --profile admin --security-protocol SSL || true
+            stop new
+            touch finished && kill $(cat $net.*.pid)
+            for service in $services; do wait $service; done",
+        ),
+    ];
+    let (_, page) = SECURITY.split_once(RUNNING_CLUSTER).unwrap();
+    // The topics and groups of `chronik verify`, which is the application, begin with "chronik-".
+    let page = page
+        .replace("kafka-", "$net.")
+        .replace("shop. ", "chronik- ");
+    let mut script =
+        OWN_LOOPBACK_NETWORK.to_owned() + &repository_file("tests/cluster/securing.sh");
+    for part in page.split("```") {
+        match part.split_once('\n') {
+            Some(("sh", commands)) => script += commands,
+            Some(("toml" | "diff", lines)) => script += &format!("edit <<'END'\n{lines}END\n"),
+            _ => {
+                for (_, commands) in between.iter().filter(|(heading, _)| part.contains(heading)) {
+                    script += &format!("{commands}\n");
+                }
+            }
+        }
+    }
+    let printed = run(script);
     // One client runs on each listener, and neither sees a failed write.
     for (text, count) in [
-        (": healthy\n", 16),
+        ("restarted 3 nodes\n", 5),
+        // At the start, before each of the 15 restarts, before the clients move, and at the end.
+        (": healthy\n", 18),
         ("\nno findings\n", 1),
         (" acknowledged, 0 rejected, 0 with unknown outcome", 2),
         ("passed: no anomaly", 2),
-        // The subject is printed 19 times. The registry is read through three nodes after each of the six restarts, and
-        // once more with the application's login.
-        ("[\"chronik-demo-value\"]", 19),
+        // The registry is read through three nodes before each of the first six restarts and after the last of them,
+        // and once more with the application's login.
+        ("[\"chronik-demo-value\"]", 22),
         ("chronik: cannot reach a broker", 1),
         ("the listener requires a SASL login", 1),
     ] {
@@ -247,36 +321,20 @@ fn the_configuration_file_of_the_cluster_guide_is_valid() {
 
 #[test]
 fn every_toml_example_of_the_manual_is_valid_and_has_bare_keys() {
-    let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let pages = [docs.clone(), docs.join("security")].map(|dir| dir.read_dir().unwrap());
     let mut examples = 0;
-    for path in pages
-        .into_iter()
-        .flatten()
-        .map(|entry| entry.unwrap().path())
-    {
-        let page = std::fs::read_to_string(&path).unwrap_or_default();
+    for (name, page) in crate::manual::pages() {
         for example in page
             .split("```toml\n")
             .skip(1)
             .map(|rest| rest.split("```").next().unwrap())
         {
-            assert!(
-                example.parse::<toml::Table>().is_ok(),
-                "{}: {example}",
-                path.display()
-            );
-            assert!(
-                !example.starts_with("\"chronik."),
-                "{}: {example}",
-                path.display()
-            );
+            assert!(example.parse::<toml::Table>().is_ok(), "{name}: {example}");
+            assert!(!example.starts_with("\"chronik."), "{name}: {example}");
             examples += 1;
         }
         assert!(
             !blocks(&page, "properties").contains("\nchronik."),
-            "{}",
-            path.display()
+            "{name}"
         );
     }
     assert!(examples > 10);

@@ -82,6 +82,10 @@ fails chronik cluster init --dir prod localhost,kafka.example
 rm prod/localhost/node.pem
 chronik cluster init --dir prod localhost,kafka.example
 chronik cluster init --dir prod localhost,kafka.example
+fails chronik cluster init --dir other localhost --backup s3://data --tables s3://data/lake
+chronik cluster init --dir lake localhost --tables s3://lake --instance-credentials
+grep table.url lake/localhost/chronik.toml
+fails chronik cluster init --dir lake localhost --tables s3://another
 fails chronik start --dev --set listener.name.a.ssl.key.password=hidden
 printf 'log.dirs=/var/lib/a\ndelegation.token.secret.key=hidden\n' >server.properties
 chronik config import server.properties >chronik.toml
@@ -97,6 +101,9 @@ echo "mode $(stat -c %a chronik.toml)"
             "does not name kafka.example",
             "Wrote the cluster",
             "nothing was changed",
+            "overlap",
+            "chronik.table.url = \"s3://lake",
+            "has another chronik.table.url",
             "the variable CHRONIK_LISTENER_NAME_A_SSL_KEY_PASSWORD",
             "mode 600",
         ],
@@ -254,7 +261,7 @@ printf 'a:old\nb:old\n' | chronik produce orders -K :
 chronik topic delete orders --permanently --yes
 printf 'a:new\nb:new\n' | chronik produce orders -K :
 chronik cluster status
-fails chronik remote restore orders >advice 2>&1
+fails chronik backup restore orders >advice 2>&1
 cat advice
 grep '^  chronik ' advice | sh -e
 chronik consume orders --from-beginning -f '%p %k %v\n' | sort -s -n
@@ -262,7 +269,7 @@ chronik consume orders --from-beginning -f '%p %k %v\n' | sort -s -n
     check(
         script,
         &[
-            "run `chronik remote restore orders --bootstrap 127.0.0.1:",
+            "run `chronik backup restore orders --bootstrap 127.0.0.1:",
             "created it again with 1 partition instead of 6",
             "[topic_recreated]",
             "topic orders was deleted and then created again",

@@ -1,5 +1,6 @@
 //! A cluster keeps its ACLs, logins and TLS whatever one node's file says (I26), and a new cluster infers them.
 
+use super::page::with_fixed_ports;
 use super::production::check;
 
 /// Defines `settled HOST`, which waits until a restarted node is ready or has ended, and fails in the second case.
@@ -66,12 +67,7 @@ chronik cluster status --wait-healthy 60s --nodes 3
 chronik topic describe payments
 chronik security check
 "#;
-    // A generated cluster has fixed ports, which must not be replaced by free ones.
-    let script = [9092, 9080, 8081]
-        .iter()
-        .fold(script.to_owned(), |script, port| {
-            script.replace(&format!(":{port}"), &format!(":$(({port:#x}))"))
-        });
+    let script = with_fixed_ports(script);
     check(
         &format!("{SETTLED}{script}"),
         &[
@@ -207,8 +203,8 @@ source="--from 127.0.0.1:9092 --source-config east.properties"
 fails chronik migrate copy $source --all --once --profile open
 chronik topic create copies --profile open
 fails chronik topic copy orders copies --target-profile open
-chronik remote status --wait 1m
-fails chronik remote restore orders --no-security --from file://$PWD/backup --profile open
+chronik backup status --wait 1m
+fails chronik backup restore orders --no-security --from file://$PWD/backup --profile open
 fails chronik consume orders --last 1 --profile open
 chronik migrate copy $source orders --once --profile open --allow-open-target
 

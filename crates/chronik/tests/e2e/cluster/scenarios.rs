@@ -1,4 +1,4 @@
-//! The scenarios of `docs/scenarios.md` that need processes to be killed.
+//! The scenarios of `docs/contributing/scenarios.md` that need processes to be killed.
 //!
 //! The simulation and `cargo xtask accept` (`start`, `form` and `failover`) check how long they take.
 

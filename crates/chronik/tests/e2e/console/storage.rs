@@ -155,7 +155,7 @@ fn a_trim_refuses_a_topic_that_was_created_again_and_the_backup_lists_the_delete
 
     let deleted = first_item(&browser, "/backup/deleted-topics", Value::is_object);
     let id = stale["topic_id"].as_str().unwrap();
-    let command = format!("chronik remote restore {id} --as orders-restored --bootstrap ");
+    let command = format!("chronik backup restore {id} --as orders-restored --bootstrap ");
     assert!(
         deleted["command"].as_str().unwrap().starts_with(&command),
         "{deleted}"

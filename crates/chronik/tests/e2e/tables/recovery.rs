@@ -1,4 +1,4 @@
-//! A secured node with every feature enabled is lost, and is restored with the steps of `docs/recovery.md`.
+//! A secured node with every feature enabled is lost, and is restored with the steps of `docs/failover.md`.
 
 use std::path::Path;
 

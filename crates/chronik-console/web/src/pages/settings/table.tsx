@@ -5,7 +5,7 @@ import { useRef, useState } from "preact/hooks";
 import type { Query } from "../../api";
 import { counted, duration, MISSING, sentence, size } from "../../format";
 import type { Item, Response } from "../../openapi";
-import { useParameter } from "../../route";
+import { manualHref, useParameter } from "../../route";
 import { Badge, Filter, Loaded, Message, Notice } from "../../ui/basics";
 import { Action, Field, type Fields } from "../../ui/dialog";
 import type { Right } from "../../ui/rights";
@@ -155,6 +155,7 @@ function Change({ owner, setting, isReset, onDone }: ChangeProps): JSX.Element {
 export function Settings({ owner, query }: { owner: Owner; query: Query<{ items: Setting[] }> }): JSX.Element {
   const [showsAll, setShowsAll] = useParameter("all");
   const isOwn = (setting: Setting): boolean => setting.source === owner.source;
+  const section = owner.source === "topic" ? "topic-settings" : "node-settings";
   const isShown = (setting: Setting): boolean => !!showsAll || !setting.no_effect || setting.source !== "default";
   const rank = (setting: Setting): number => {
     const first = FIRST_SETTINGS.indexOf(setting.name);
@@ -168,7 +169,9 @@ export function Settings({ owner, query }: { owner: Owner; query: Query<{ items:
       value: (setting) => setting.name,
       cell: (setting) => (
         <>
-          {isOwn(setting) ? <strong>{setting.name}</strong> : setting.name}
+          <a href={manualHref("configurations", section, setting.name)} title="Show it in the manual">
+            {isOwn(setting) ? <strong>{setting.name}</strong> : setting.name}
+          </a>
           <small>{setting.description}</small>
           {setting.no_effect && <small class="caution">{sentence(`No effect: ${setting.no_effect}`)}</small>}
         </>

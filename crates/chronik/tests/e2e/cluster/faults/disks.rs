@@ -12,7 +12,7 @@ use super::super::{Cluster, MetadataView, in_time, topic};
 use super::{SMALL, short_sessions, until_failed_over};
 use crate::filesystem::{Filesystem, MIB, run};
 
-/// Returns the newest file of a journal, and the positions of its frames (`docs/format.md`).
+/// Returns the newest file of a journal, and the positions of its frames (`docs/contributing/format.md`).
 pub(super) fn journal(data: &Path) -> (std::fs::File, Vec<u64>) {
     const BLOCK: usize = 4096;
     let mut options = std::fs::File::options();
