@@ -21,10 +21,7 @@ error.
 billing`.
   `chronik topic produce` and `chronik topic consume` are the same as `chronik produce` and `chronik consume`.
 - `chronik remote` is the same as `chronik backup`, and `chronik cluster info` as `chronik cluster status`.
-- A **text file** or standard input may be UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and may have \
-CRLF line ends.
-  A configuration file may also be ISO 8859-1. Binary input, `produce --file`, PKCS#12 and JKS stores and cluster \
-  secrets keep their bytes.
+- A **text file** must be UTF-8, or UTF-16 with a byte order mark. It may have CRLF line ends.
 ";
 
 const ENVIRONMENT: &str = "
@@ -124,7 +121,7 @@ fn leaves<'a>(command: &'a Command, path: &str) -> Vec<(String, &'a Command)> {
 }
 
 /// A command's part of the page. `described` has the options of the earlier commands, each with the first command that
-/// has it. Such an option is only named.
+/// has it. Such an option is only named, unless its description is short.
 fn section(path: &str, command: &Command, described: &mut BTreeMap<String, String>) -> String {
     let about = command.get_about().expect("every command has a summary");
     let usage = command.clone().render_usage().to_string();
@@ -151,7 +148,7 @@ fn section(path: &str, command: &Command, described: &mut BTreeMap<String, Strin
             common.extend(
                 names.filter(|name| !["`-b`", "`--bootstrap-server`"].contains(&name.as_str())),
             );
-        } else if first == path || arg.is_positional() {
+        } else if first == path || arg.is_positional() || item(arg).len() < 50 {
             text += &item(arg);
         } else {
             elsewhere

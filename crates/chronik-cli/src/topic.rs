@@ -172,7 +172,7 @@ fn alter_command() -> Command {
 
 #[derive(clap::Args)]
 struct PermanentlyFlag {
-    /// Keep nothing in the trash
+    /// Keep nothing in the trash, so that neither this nor an earlier trim can be undone
     #[arg(long)]
     permanently: bool,
 }

@@ -80,8 +80,8 @@ impl<'a> History<'a> {
     /// Whether `value` in a node's files is a change to apply. A removal, or a return to a former value, is a change
     /// only if this node's files previously had the current value. Otherwise the node's files are merely outdated.
     ///
-    /// Passwords and ALLOW ACLs are never reverted, because rolling back a deployment would then restore revoked
-    /// access.
+    /// Values that begin with [`ONCE`], which are passwords and ALLOW ACLs, never return. Rolling back a deployment
+    /// would otherwise restore revoked access.
     fn is_change(&self, node: &str, value: &str) -> bool {
         let current = self.values.first().copied().unwrap_or(ABSENT);
         let before = self.of_nodes.get(node).copied();

@@ -276,9 +276,8 @@ impl ShareGroup {
         Ok(())
     }
 
-    /// Collects the record that makes `start` the next offset to deliver. Failed jobs stay.
-    ///
-    /// Keeping the failed jobs ensures that a mistaken reset loses none of them.
+    /// Collects the record that makes `start` the next offset to deliver. Failed jobs stay, so that a mistaken reset
+    /// loses none.
     pub(crate) fn reset(&self, shared: &mut Shared, now: Now, partition: Partition, start: Offset) {
         let stored = self
             .states

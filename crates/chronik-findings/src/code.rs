@@ -251,8 +251,7 @@ codes! {
              contains `*`.",
             "remove or correct the ACL";
         INTERNAL_TOPICS_UNPROTECTED = "internal_topics_unprotected", Note, None,
-            "A principal that is no administrator has all rights on internal topics, as an `editor` from before \
-             0.6.0 has.",
+            "A principal that is no administrator has all rights on internal topics.",
             "deny it those topics";
         NO_CLUSTER_SECRET = "no_cluster_secret", Note, Some(120),
             "Nodes do not authenticate each other. It is a warning with authentication or an authorizer.",

@@ -12,10 +12,10 @@ const TITLE_WEIGHT: f64 = 1.5;
 const K1: f64 = 2.0;
 const B: f64 = 0.5;
 /// Words that questions have, and that say nothing about their subject.
-const STOP_WORDS: &str =
-    "a an and are can chronik do does for how i in is it me my of on the to want what why with";
+const STOP_WORDS: &str = "a an and are be can chronik could do does during for how i in is it me my of on should \
+                          that the to want we what why with";
 /// The stems of words that mean the same here, each with the one that replaces it.
-const SYNONYMS: [(&str, &str); 7] = [
+const SYNONYMS: [(&str, &str); 8] = [
     ("broker", "nod"),
     ("messag", "record"),
     ("remov", "delet"),
@@ -23,6 +23,7 @@ const SYNONYMS: [(&str, &str); 7] = [
     ("undelet", "restor"),
     ("permission", "acl"),
     ("right", "acl"),
+    ("silenc", "mut"),
 ];
 
 pub(crate) fn rank(sections: impl Iterator<Item = Section>, query: &str) -> Vec<Section> {
@@ -44,7 +45,7 @@ pub(crate) fn rank(sections: impl Iterator<Item = Section>, query: &str) -> Vec<
         let parts = counts.terms.iter().zip(&rarities);
         let score = parts.map(|(count, rarity)| rarity * count / (count + saturation));
         let score = score.sum::<f64>() * weight(&counts.section);
-        (counts.section.name == Some(&query), score, counts.section)
+        (counts.section.describes(&query), score, counts.section)
     });
     let mut scored: Vec<_> = scored.filter(|(_, score, _)| *score > 0.0).collect();
     scored.sort_by(|a, b| b.0.cmp(&a.0).then(b.1.total_cmp(&a.1)));
@@ -90,6 +91,13 @@ fn count(section: Section, terms: &[&str]) -> Counts {
         }
     }
     counts
+}
+
+/// How many words of `text` are also in `other`.
+pub(crate) fn shared_words(text: &str, other: &str) -> usize {
+    let other = other.to_lowercase();
+    let shared = words(text).filter(|word| words(&other).any(|own| term(own) == term(word)));
+    shared.count()
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {

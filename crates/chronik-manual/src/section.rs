@@ -1,6 +1,10 @@
 //! Splits a page into the sections that a search returns.
 
+use std::cmp::Reverse;
+
 use pulldown_cmark::{Event, HeadingLevel, Tag};
+
+use crate::search;
 
 /// The pages that list names. Each of their items is a section of its own.
 const LISTS: [&str; 4] = ["configurations", "findings", "log-events", "metrics"];
@@ -23,6 +27,29 @@ pub struct Section {
 }
 
 impl Section {
+    /// Whether this is an item that describes `name`. An item can begin with several names.
+    #[must_use]
+    pub fn describes(&self, name: &str) -> bool {
+        let start = self.body.split([':', '(']).next().unwrap_or_default();
+        let mut names = start.split('`').skip(1).step_by(2);
+        self.name.is_some() && names.any(|other| other.split('{').next() == Some(name))
+    }
+
+    /// The `chronik` command in the text that has the most words of the heading, or else the first one.
+    #[must_use]
+    pub fn command(&self) -> Option<String> {
+        let texts = crate::parser(self.body).filter_map(|event| match event {
+            Event::Code(text) | Event::Text(text) => Some(text.replace("\\\n", "")),
+            _ => None,
+        });
+        let texts: Vec<_> = texts.collect();
+        let lines = texts.iter().flat_map(|text| text.lines());
+        let commands = lines.map(|line| line.trim_start_matches("$ "));
+        let commands = commands.filter(|line| line.starts_with("chronik "));
+        let best = commands.min_by_key(|line| Reverse(search::shared_words(line, self.heading)))?;
+        Some(best.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
     /// The address under which [`Manual::find`](crate::Manual::find) has the section, or the item's list.
     #[must_use]
     pub fn address(&self) -> String {
@@ -42,7 +69,8 @@ impl<'a> Heading<'a> {
         self.source.trim_start_matches('#').trim()
     }
 
-    /// The anchor that GitHub gives the heading, so that the same links work in the repository.
+    /// The anchor that GitHub gives the heading, so that the same links work in the repository. A page
+    /// must not repeat a heading.
     pub(crate) fn anchor(&self) -> String {
         let mut anchor = self.text().to_lowercase().replace(' ', "-");
         anchor.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');

@@ -68,6 +68,7 @@ fn text_is_wrapped_but_no_command_is_broken() {
     let has_styles = false;
     let narrow = text(
         BACKUP,
+        None,
         Layout {
             width: 30,
             has_styles,
@@ -108,6 +109,7 @@ fn text_is_wrapped_but_no_command_is_broken() {
     let has_styles = true;
     let wide = text(
         BACKUP,
+        Some("backup"),
         Layout {
             width: 80,
             has_styles,
@@ -116,6 +118,21 @@ fn text_is_wrapped_but_no_command_is_broken() {
     assert!(
         wide.contains("\x1b[1m## Stores\x1b[0m\n\nStore  URL\nS3     `s3:"),
         "{wide}"
+    );
+}
+
+#[test]
+fn a_part_of_a_page_names_its_command_and_the_page_in_its_links() {
+    let section = &MANUAL.search("deleted topic")[0];
+    assert_eq!(section.command().unwrap(), "chronik backup restore <NAME>");
+    let layout = Layout {
+        width: 200,
+        has_styles: false,
+    };
+    let part = text(section.body, Some(section.page), layout);
+    assert!(
+        part.contains("below (chronik docs backup/stores)"),
+        "{part}"
     );
 }
 

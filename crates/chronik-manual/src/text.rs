@@ -22,10 +22,12 @@ pub struct Layout {
     pub has_styles: bool,
 }
 
-/// Renders Markdown. A link to another page is followed by the command that shows it.
+/// Renders Markdown. A link is followed by the command that shows its target. `part_of` names the page if the Markdown
+/// is only a part of it; within a whole page, links to its own sections need no command.
 #[must_use]
-pub fn text(markdown: &str, layout: Layout) -> String {
+pub fn text(markdown: &str, part_of: Option<&str>, layout: Layout) -> String {
     let mut writer = Writer {
+        page: part_of.unwrap_or_default().to_owned(),
         layout,
         output: String::new(),
         inline: String::new(),
@@ -40,6 +42,8 @@ pub fn text(markdown: &str, layout: Layout) -> String {
 }
 
 struct Writer {
+    /// The page to name in links to its own sections, or empty.
+    page: String,
     layout: Layout,
     output: String,
     /// The text of the current paragraph, heading, cell or code block.
@@ -101,7 +105,8 @@ impl Writer {
                 self.end_block();
             }
             TagEnd::Link => match Target::of(&self.link) {
-                Target::Manual(page, anchor) if !page.is_empty() => {
+                Target::Manual(page, anchor) if !page.is_empty() || !self.page.is_empty() => {
+                    let page = if page.is_empty() { &self.page } else { page };
                     let command = format!("(chronik docs {page}/{anchor}");
                     let command = command.trim_end_matches('/').replace(' ', NO_BREAK_SPACE);
                     self.inline += &format!(" {command})");

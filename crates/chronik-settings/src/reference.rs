@@ -231,7 +231,7 @@ fn by_reason(title: &str, configs: impl Iterator<Item = (&'static str, Effect)>)
     }
     let mut text = format!("\n### {title}\n\n");
     for (reason, names) in names {
-        text += &format!("- **{reason}:** `{}`\n", names.join("`, `"));
+        text += &format!("- `{}`: No effect: {reason}.\n", names.join("`, `"));
     }
     text
 }

@@ -34,9 +34,7 @@ struct Options {
 
 pub(super) fn command() -> Command {
     Command::new("upgrade")
-        .about(
-            "Finish a rolling upgrade: finalise the highest feature level that all nodes support",
-        )
+        .about("Finish a rolling upgrade: turn on the features that all nodes support")
         .after_help(HELP)
         .args(args_of::<Options>())
         .arg(json_flag())

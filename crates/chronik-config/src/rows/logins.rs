@@ -5,7 +5,8 @@ use super::*;
 rows! {
     Node AUTHORIZER_CLASS_NAME = "authorizer.class.name": String = text().null_on_brokers(false),
         "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs. That \
-         is implied by an admin, and in a cluster that requires ACLs. Empty, every client has full access.";
+         is implied in a cluster that requires ACLs, and in a new cluster with an admin. Empty, every client has full \
+         access.";
     Node SUPER_USERS = "super.users": String = text(),
         "Principals that may do everything whatever the ACLs say, separated by semicolons, such as \
          User:admin;User:backup.";

@@ -278,6 +278,8 @@ test("a finding is listed with its alert, and is muted and unmuted", async () =>
   await tab.click("Unmute");
   await tab.submit();
   await tab.sees(/^not sent$/);
+  await page.getByRole("link", { name: "Read about records_too_large" }).click();
+  await page.locator("li.linked", { hasText: /^records_too_large/ }).waitFor();
   await cluster.api("DELETE /topics/{topic}", undefined, "/topics/photos");
 });
 

@@ -20,11 +20,11 @@ use super::wire::Report;
 use crate::peer::link::PADDING;
 use crate::peer::{Channel, ProbeConnection};
 
-/// The size of a regular probe. Small messages on an open connection can pass a link that drops large packets or
-/// refuses new connections. Replication and failovers need both, so the probes test both.
+/// A probe is larger than one packet, because small messages can pass a link that drops large packets.
 const PROBE_BYTES: usize = 1600;
 /// A probe is sent with every second sample.
 const SAMPLES_PER_PROBE: u64 = 2;
+/// Probes reconnect, because an open connection can survive on a link that refuses the new ones of a failover.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(15);
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 

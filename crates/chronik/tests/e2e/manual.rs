@@ -1,5 +1,6 @@
 //! `chronik docs` has every page, every place that a message names, and finds the command for a task.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -33,6 +34,25 @@ fn every_page_is_in_the_binary_and_in_the_index() {
     for (name, page) in pages() {
         assert_eq!(docs(&name).lines().next(), page.lines().next(), "{name}");
         assert!(index.contains(&format!("(chronik docs {name})")), "{name}");
+    }
+}
+
+#[test]
+fn no_page_repeats_a_heading_because_only_the_first_would_have_an_address() {
+    for (_, page) in [
+        pages(),
+        vec![(String::new(), repository_file("CHANGELOG.md"))],
+    ]
+    .concat()
+    {
+        let prose = page.split("```").step_by(2).flat_map(str::lines);
+        let mut headings = BTreeSet::new();
+        for heading in prose.filter(|line| line.starts_with('#')) {
+            assert!(
+                headings.insert(heading.trim_start_matches('#')),
+                "{heading}"
+            );
+        }
     }
 }
 
@@ -72,6 +92,8 @@ fn one_search_finds_the_command_for_a_task() {
         ("debezium", "chronik user create debezium"),
         ("staging", "chronik backup restore"),
         ("retention.ms", "`retention.ms`: "),
+        ("num.network.threads", "No effect"),
+        ("docs/backup.md#tiered-storage", "## Tiered storage\n"),
         ("node_down", "`node_down` (problem"),
     ] {
         let printed = docs(words);

@@ -21,7 +21,7 @@ export function ManualPage({ page, anchor }: { page: string; anchor: string }): 
 }
 
 function Page({ page, anchor }: { page: string; anchor: string }): JSX.Element {
-  const query = useQuery("GET /manual", RELOAD_MS, { query: { name: page } });
+  const query = useQuery("GET /manual", RELOAD_MS, { name: page });
   const [name] = useParameter("name");
   const article = useRef<HTMLElement>(null);
   useEffect(() => {
@@ -42,13 +42,14 @@ function Page({ page, anchor }: { page: string; anchor: string }): JSX.Element {
 function findPlace(article: HTMLElement, anchor: string, name: string): Element | undefined {
   const all = [...article.querySelectorAll("[id], li > code")];
   const start = all.findIndex((element) => anchor !== "" && element.id === anchor);
+  if (name === "") return all[start];
   const named = all.slice(start + 1).filter((element) => element.textContent?.split("{")[0] === name);
   const code = named.find((element) => element.previousSibling === null) ?? named.at(-1);
   return code?.parentElement ?? all[start];
 }
 
 function Results({ words }: { words: string }): JSX.Element {
-  const query = useQuery("GET /manual/search", RELOAD_MS, { query: { q: words } });
+  const query = useQuery("GET /manual/search", RELOAD_MS, { options: { q: words } });
   return (
     <Loaded query={query}>
       {({ items }) =>

@@ -169,7 +169,7 @@ impl Partition {
 
     /// Deletes committed segments that are past retention. A follower deletes only the segments below its log start
     /// offset, which it gets from the leader. The leader of a tiered partition also deletes only the segments below its
-    /// own log start offset. No segment that ends after `limit` is deleted.
+    /// own log start offset. `limit` bounds how far a leader moves the log start offset.
     pub(crate) async fn apply_retention(
         &self,
         now: Timestamp,
