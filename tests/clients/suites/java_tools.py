@@ -107,7 +107,7 @@ def read(*path):
 
 def documented_rows():
     """The names that docs/compatibility.md lists as not there."""
-    text = re.search(r"differs from Kafka's\s+by\s+these\s+rows: ([\w\s,]+)\.", read("docs", "compatibility.md"))
+    text = re.search(r"lacks\s+these\s+APIs: ([\w\s,]+)\.", read("docs", "compatibility.md"))
     return set(re.findall(r"\w+", text.group(1)))
 
 
