@@ -50,8 +50,8 @@ class Packages(Case):
         chronik = self.unpack_tarball() / "bin/chronik"
 
         def backtrace() -> str:
-            # No thread can have a stack of this size, so the runtime panics when it starts its first.
-            env = os.environ | {"RUST_BACKTRACE": "1", "RUST_MIN_STACK": str(1 << 60), "TMPDIR": str(self.dir)}
+            # Tokio panics on this number of threads.
+            env = os.environ | {"RUST_BACKTRACE": "1", "TOKIO_WORKER_THREADS": "0", "TMPDIR": str(self.dir)}
             done = subprocess.run([chronik, "start", "--dev"], env=env, capture_output=True, text=True, timeout=TIMEOUT)
             self.assertIn("stack backtrace:", done.stderr)
             return done.stderr
