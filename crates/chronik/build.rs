@@ -1,16 +1,31 @@
-//! Passes the git commit to `chronik --version`.
+//! Passes the git commit to `chronik --version`, and compresses the manual for `src/manual.rs`.
 //!
-//! The script reruns only when the product's sources change, so that a documentation commit rebuilds nothing. After
-//! such a commit, the binary reports an earlier commit that has the same sources.
+//! The script reruns only when the product's sources or the manual change. After any other commit, the binary reports
+//! an earlier commit that has the same sources.
 
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use flate2::Compression;
+use flate2::write::DeflateEncoder;
 
 /// Crates that the binary does not link.
 const TOOLS: [&str; 3] = ["chronik-accept", "chronik-sim", "chronik-testkit"];
+const DOCS: &str = "../../docs";
+const CHANGELOG: &str = "../../CHANGELOG.md";
 
-fn main() {
-    let mut sources =
-        Vec::from(["build.rs", "../../Cargo.toml", "../../Cargo.lock"].map(String::from));
+fn main() -> io::Result<()> {
+    write_manual()?;
+    let sources = [
+        "build.rs",
+        "../../Cargo.toml",
+        "../../Cargo.lock",
+        DOCS,
+        CHANGELOG,
+    ];
+    let mut sources = Vec::from(sources.map(String::from));
     for entry in std::fs::read_dir("..").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         // List only existing paths, because Cargo reruns this script in every build if a listed path does not exist.
@@ -32,6 +47,26 @@ fn main() {
     };
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=BUILD_COMMIT={commit}{suffix}");
+    Ok(())
+}
+
+/// Writes the name and the text of each page, each followed by a zero byte.
+fn write_manual() -> io::Result<()> {
+    let mut pages = vec![PathBuf::from(CHANGELOG)];
+    for entry in std::fs::read_dir(DOCS)? {
+        pages.push(entry?.path());
+    }
+    pages.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
+    pages.sort();
+    let folder = std::env::var_os("OUT_DIR").expect("Cargo sets it");
+    let file = File::create(Path::new(&folder).join("manual.deflate"))?;
+    let mut encoder = DeflateEncoder::new(file, Compression::best());
+    for path in pages {
+        let name = path.file_stem().unwrap_or_default().to_string_lossy();
+        let name = name.to_lowercase().replace("readme", "index");
+        write!(encoder, "{name}\0{}\0", std::fs::read_to_string(&path)?)?;
+    }
+    encoder.finish().map(drop)
 }
 
 /// The output of a git command, if this is a checkout and git is installed.

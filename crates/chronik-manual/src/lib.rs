@@ -1,7 +1,7 @@
 //! The manual: finds and searches its pages, and renders their Markdown for a terminal and for the console.
 //!
-//! Nothing is parsed or kept until a reader asks, so the manual costs an idle node no memory. Out of scope: the pages
-//! themselves, which the binary embeds, so that editing one recompiles no other crate.
+//! Nothing is parsed until a reader asks, and no index is kept. Out of scope: the pages themselves, which the binary
+//! embeds, so that editing one recompiles no other crate.
 
 mod html;
 mod search;
@@ -17,16 +17,22 @@ pub use self::text::{Layout, text};
 /// The name of the page that lists the others.
 pub const INDEX: &str = "index";
 
-/// The pages of the manual, each as its name and its Markdown.
-#[derive(Clone, Copy, Default)]
-pub struct Manual(pub &'static [(&'static str, &'static str)]);
+/// A function that returns the pages of the manual, each as its name and its Markdown.
+#[derive(Clone, Copy)]
+pub struct Manual(pub fn() -> &'static [(&'static str, &'static str)]);
+
+impl Default for Manual {
+    fn default() -> Self {
+        Self(|| &[])
+    }
+}
 
 impl Manual {
     /// Returns the Markdown of a page, or of one section with its subsections. `address` is `PAGE` or `PAGE/SECTION`.
     #[must_use]
     pub fn find(self, address: &str) -> Option<&'static str> {
         let (name, anchor) = address.split_once('/').unwrap_or((address, ""));
-        let (_, page) = self.0.iter().find(|(other, _)| *other == name)?;
+        let (_, page) = self.0().iter().find(|(other, _)| *other == name)?;
         if anchor.is_empty() {
             return Some(page);
         }
@@ -40,7 +46,7 @@ impl Manual {
     /// Returns the sections that fit a query, the best first.
     #[must_use]
     pub fn search(self, query: &str) -> Vec<Section> {
-        let pages = self.0.iter().filter(|(name, _)| *name != INDEX);
+        let pages = self.0().iter().filter(|(name, _)| *name != INDEX);
         let sections = pages.flat_map(|(name, page)| section::split(name, page));
         search::rank(sections, query)
     }

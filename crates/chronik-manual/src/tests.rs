@@ -40,7 +40,7 @@ const SETTINGS: &str = "\
 - `delete.retention.ms`: How long the retention keeps a tombstone, in ms. See `retention.ms`.
 - `retention.ms`: How long a record is kept.
 ";
-const MANUAL: Manual = Manual(&[("backup", BACKUP), ("configurations", SETTINGS)]);
+const MANUAL: Manual = Manual(|| &[("backup", BACKUP), ("configurations", SETTINGS)]);
 
 #[test]
 fn an_address_names_a_page_or_a_section_with_its_subsections() {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use chronik_cli::Server;
 
-static SERVER: Server = Server {
+const SERVER: Server = Server {
     manual: crate::manual::MANUAL,
     version: concat!(
         env!("CARGO_PKG_VERSION"),

@@ -1,22 +1,20 @@
-//! Embeds the pages of the manual. They are here, in the last crate of the build, so that an edit recompiles no other.
+//! Embeds the pages of the manual, which `build.rs` has compressed. They are here, in the last crate of the build, so
+//! that an edit recompiles no other.
 
-use chronik_manual::{INDEX, Manual};
+use std::sync::LazyLock;
 
-macro_rules! pages {
-    ($($name:literal)*) => {
-        &[
-            (INDEX, include_str!("../../../docs/README.md")),
-            ("changelog", include_str!("../../../CHANGELOG.md")),
-            $(($name, include_str!(concat!("../../../docs/", $name, ".md"))),)*
-        ]
-    };
-}
+use chronik_manual::Manual;
+use flate2::read::DeflateDecoder;
 
-/// A static, because each use of a constant could put another copy of the text into the binary.
-pub(crate) static MANUAL: Manual = Manual(pages! {
-    "apply" "backup" "cli" "cluster" "compatibility" "configurations" "connect" "console" "consumer-groups"
-    "containers" "failover" "findings" "how-it-works" "http" "install" "kubernetes" "limits" "log-events" "metrics"
-    "migration" "monitoring" "operations" "performance" "production" "records" "scaling" "schema-registry"
-    "security" "share-groups" "single-sign-on" "sizing" "tables" "testing" "topics" "transactions" "troubleshooting"
-    "undo" "upgrading" "users"
+/// The pages are decompressed when they are first read. Until then, they need no memory.
+pub(crate) const MANUAL: Manual = Manual(|| &PAGES);
+
+static PAGES: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
+    let compressed: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/manual.deflate"));
+    let text = std::io::read_to_string(DeflateDecoder::new(compressed));
+    let mut parts = text
+        .expect("the build has compressed this text")
+        .leak()
+        .split('\0');
+    std::iter::from_fn(|| parts.next().zip(parts.next())).collect()
 });

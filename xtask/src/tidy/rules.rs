@@ -261,9 +261,6 @@ impl Check<'_> {
     }
 
     fn includes_no_page(&mut self) {
-        if self.file.path == "crates/chronik/src/manual.rs" {
-            return;
-        }
         let includes = |line: &str| line.contains("include_str!(\"") && line.contains(".md\")");
         self.find_lines(
             &self.file.text,

@@ -29,14 +29,16 @@ struct Item {
 
 pub(super) async fn page(call: &Call) -> Outcome {
     let name = call.name()?;
-    let markdown = call.manual.find(&name).ok_or_else(|| {
+    let manual = call.manual;
+    let render = move || Some(chronik_manual::html(&name, manual.find(&name)?));
+    let html = blocking(render).await.ok_or_else(|| {
         ApiError::new(
             StatusCode::NOT_FOUND,
             "NOT_FOUND",
             "the manual has no such page",
         )
     })?;
-    let html = blocking(move || chronik_manual::html(&name, markdown)).await;
+
     respond(Page { html })
 }
 
