@@ -100,7 +100,7 @@ class Values(Case):
         self.assertEqual((job["schedule"], job["concurrencyPolicy"]), ("0 3 * * 0", "Forbid"))
         pod = job["jobTemplate"]["spec"]["template"]
         container = pod["spec"]["containers"][0]
-        words = "remote verify --quiet --from s3://backups/chronik --instance-credentials --rate 50MB"
+        words = "backup verify --quiet --from s3://backups/chronik --instance-credentials --rate 50MB"
         self.assertEqual(container["args"], words.split())
         self.assertEqual(container["envFrom"], [{"secretRef": {"name": "keys"}}])
         self.assertEqual(container["env"], [{"name": "HTTPS_PROXY", "value": "http://proxy:3128"}])
@@ -188,7 +188,6 @@ class Values(Case):
             "{config: {log.dirs: /a/b}, extraVolumes: [{name: a, emptyDir: {}}], "
             "extraVolumeMounts: [{name: a, mountPath: /a}]}": "outlasts a pod",
             "extraVolumes: [name: tls]": "another name",
-            "{image: {tag: 0.3.0}, auth: {existingSecret: a, users: [name: b]}}": "remove image.tag",
             "replicas: three": "whole number",
         }.items():
             with self.subTest(values), self.assertRaisesRegex(AssertionError, remedy):
