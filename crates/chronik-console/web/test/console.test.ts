@@ -375,7 +375,7 @@ test("the manual is searched, and a setting leads to its place in it", async () 
   await tab.shoot("manual-search");
   await result.click();
   await page.locator("h2.linked", { hasText: "Renew the certificates" }).waitFor();
-  await tab.go("topics/single/settings");
+  await tab.go("topics/customers/configuration");
   await page.getByRole("link", { name: "min.insync.replicas", exact: true }).click();
   await page.locator("li.linked", { hasText: /^min.insync.replicas: .*inherits/ }).waitFor();
   await tab.shoot("manual-setting");
