@@ -162,7 +162,9 @@ def runbook(context: Context) -> None:
     for side in [kafka, target]:
         confluent.configure_group(side, APPLICATION, STREAMS_GROUP)
 
-    operator = Operator(context, folder, {"kafka1:9092": kafka_address, "chronik1:9092": address})
+    # The test's own clients use an open listener of the target, which a copy refuses without this flag.
+    replacements = {"migrate copy $kafka": "migrate copy $kafka --allow-open-target"}
+    operator = Operator(context, folder, replacements | {"kafka1:9092": kafka_address, "chronik1:9092": address})
     of_migration, of_application = operator.properties
 
     def login(name: str, template: str, user: str, password: str, ca: str) -> str:
