@@ -264,7 +264,8 @@ def stage_consumers(site: Site) -> Callable:
     site.run("group reset-offsets reports --topic orders --to earliest --execute")
     site.consume("reports", "orders", lambda *_: time.sleep(site.round * 3), **poll)
     stop = site.consume("search", "orders")
-    threading.Timer(site.round * 8, stop).start()
+    # Its offsets must outlast those of `weekly` by the time that the remedies take, or the group expires before them.
+    threading.Timer(max(site.round * 8, 36), stop).start()
     storm = Consumer(site.config("eager-1", {"group_id": "eager"}))
     site.repeat(lambda: (storm.commit(offsets=[TopicPartition("photos", 0, 0)]), storm.poll(0)), 0.02)
 
