@@ -287,7 +287,8 @@ def secured(context: Context) -> None:
         store, (url, variables) = stores.far_store(context, cleanup, "minio")
         (folder / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
         (folder / "order.avsc").write_text(json.dumps(record_type("Order", customer="string", cents="long")))
-        context.run([*env, "sh", "-c", f"chronik cluster init --dir prod {host} --tables {url} --environment bucket.env"])
+        init = f"chronik cluster init --dir prod {host} --tables {url} --environment bucket.env"
+        context.run([*env, "sh", "-c", init])
         start = f"set -a && . prod/{host}/environment && exec chronik start --config prod/{host}/chronik.toml"
         node = Started(context, [*env, "sh", "-c", start])
         cleanup.callback(node.program.kill)

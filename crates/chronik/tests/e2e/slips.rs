@@ -125,9 +125,7 @@ fn records_with_old_timestamps_stay_for_the_retention_after_their_arrival() {
     );
     node.run("topic alter backfill -c retention.ms=1 --yes", "");
     node.run("undo purge backfill --yes", "");
-    crate::backup::until("the records are deleted", || {
-        node.run("consume backfill --from-beginning", "").is_empty()
-    });
+    crate::undo::until_empty(&node, "backfill");
 }
 
 #[test]

@@ -19,6 +19,18 @@ use crate::node::{BINARY, Node, data_dir};
 use crate::transactions::{Topic, producer};
 use crate::wire::{batch, create_topic, produce, recent};
 
+/// Waits until retention has removed all records. It reads them only afterwards, because a consumer fails if the
+/// records are removed while it starts.
+pub(crate) fn until_empty(node: &Node, topic: &str) {
+    until("the records are gone", || {
+        let described = node.run(&format!("topic describe {topic} --json"), "");
+        let described: serde_json::Value = serde_json::from_str(&described).unwrap();
+        let mut partitions = described[0]["partitions"].as_array().unwrap().iter();
+        partitions.all(|partition| partition["start_offset"] == partition["end_offset"])
+    });
+    assert_eq!(records(node, topic), "");
+}
+
 fn records(node: &Node, topic: &str) -> String {
     node.run(
         &format!("consume {topic} --from-beginning --exit-at-end"),
@@ -141,9 +153,7 @@ fn a_trim_and_a_short_retention_are_undone_in_place() {
     let alter = "topic alter orders --config retention.ms=7";
     assert_needs_yes(&node, alter, "retention.ms is in milliseconds");
     node.run(&format!("{alter} --yes"), "");
-    until("the records are gone", || {
-        records(&node, "orders").is_empty()
-    });
+    until_empty(&node, "orders");
     node.kill();
     let node = Node::start_with(dir.path(), &checks);
     assert_eq!(records(&node, "orders"), "");
@@ -208,9 +218,7 @@ fn an_undo_neither_shortens_a_retention_nor_compacts_newer_records_unasked() {
         &["--set", "log.retention.check.interval.ms=100"],
     ));
     node.run("topic alter orders --config retention.ms=1 --yes", "");
-    until("the records are gone", || {
-        records(&node, "orders").is_empty()
-    });
+    until_empty(&node, "orders");
     node.run("topic alter orders --config retention.ms=-1", "");
     node.run("undo topic orders", "");
     assert!(

@@ -170,7 +170,7 @@ chronik config check one/fd00__1/chronik.toml
     check(
         script,
         &[
-            "the nodes have no credentials for the bucket",
+            "the nodes have no credentials for s3://",
             "is complete already",
             "`chronik cluster add-host` adds a host",
             "put it into the variable CHRONIK_ALERTS_URL",

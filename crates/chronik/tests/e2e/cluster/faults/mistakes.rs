@@ -81,7 +81,7 @@ async fn a_node_with_another_history_exits_and_the_cluster_can_go_back_to_it() {
     cluster.restart(2);
     cluster.until_ready(1);
     cluster.launch(3);
-    cluster.node(3).find_line("Two histories");
+    cluster.node(3).find_line("failover/two-histories");
     assert_eq!(cluster.take(3).ended(), Some(3));
     assert_eq!(cluster.node(1).command(&["cluster", "status"]).0, Some(1));
 
