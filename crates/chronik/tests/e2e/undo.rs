@@ -404,10 +404,11 @@ fn a_value_that_compaction_has_removed_leaves_the_store_on_wednesday() {
     launcher.setting("chronik.remote.upload.interval.ms", "200");
     launcher.setting("chronik.remote.restore.window.ms", "1000");
     launcher.setting("log.cleaner.backoff.ms", "50");
-    // 1970 began on a Thursday. The shifts go forward, so that the commands' timestamps are not in the node's future.
-    let to_next_week = 7 * DAY - recent() / 1000 % (7 * DAY);
+    // 1970 began on a Thursday. The shifts go back, because a node whose clock is days ahead of the file system's would
+    // take the store's files for abandoned while they are being written.
+    let to_last_week = -7 * DAY - recent() / 1000 % (7 * DAY);
     let mut start_on = |day: i64| {
-        faketime.shift(&mut launcher, to_next_week + day * DAY + DAY / 2);
+        faketime.shift(&mut launcher, to_last_week + day * DAY + DAY / 2);
         Node(launcher.start().unwrap())
     };
     let has_secret = || {
@@ -418,6 +419,10 @@ fn a_value_that_compaction_has_removed_leaves_the_store_on_wednesday() {
     };
     let tuesday = start_on(5);
     tuesday.run("topic create keys -p 1 -c cleanup.policy=compact -c segment.ms=50 -c min.cleanable.dirty.ratio=0", "");
+    tuesday.run(
+        "topic alter keys -c message.timestamp.type=LogAppendTime",
+        "",
+    );
     let others: String = (0..100).map(|key| format!("{key}:value\n")).collect();
     tuesday.run("produce keys -K : -z none", &format!("{others}k:secret\n"));
     tuesday.run("remote status --wait 30s", "");
