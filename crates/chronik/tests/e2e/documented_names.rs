@@ -19,17 +19,9 @@ fn names(page: &str) -> BTreeSet<String> {
         }
         // The other spellings of this option stand once, under "Common options".
         let line = line.replace("`--bootstrap`", "`-b --bootstrap --bootstrap-server`");
-        let start = line
-            .strip_prefix("- ")
-            .or_else(|| line.strip_prefix("| "))
-            .and_then(|item| {
-                item.split(": ")
-                    .next()?
-                    .split(" | ")
-                    .next()?
-                    .split("` (")
-                    .next()
-            });
+        // The names end at the description, or at the facts in parentheses before it.
+        let item = line.strip_prefix("- ").unwrap_or_default();
+        let start = item.split(": ").next().unwrap().split("` (").next();
         let quoted = start.unwrap_or_default().split('`').skip(1).step_by(2);
         let words =
             quoted.flat_map(|text| text.split(['{', '=']).next().unwrap().split([' ', ',']));
